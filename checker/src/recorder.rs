@@ -26,9 +26,11 @@ use std::fmt;
 use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::check::{Options, check};
 use crate::evidence::suspect_failed;
@@ -96,7 +98,7 @@ impl<O, R> Recorder<O, R> {
     }
 
     fn record(&self) -> (MutexGuard<'_, Record<O, R>>, Option<u64>) {
-        let record = self.0.record.lock().unwrap_or_else(PoisonError::into_inner);
+        let record = self.0.record.lock();
         // Read under the lock, so that times rise with the events.
         let time_ns = u64::try_from(self.0.start.elapsed().as_nanos()).ok();
         (record, time_ns)
@@ -254,10 +256,10 @@ mod tests {
                     for number in 0..50 {
                         let value = format!("{client}.{number}");
                         let call = recorder.invoke(write(&value));
-                        *last.lock().unwrap() = Some(value.as_str().into());
+                        *last.lock() = Some(value.as_str().into());
                         call.ok(RegisterRet::Done);
                         let call = recorder.invoke(READ);
-                        let read = last.lock().unwrap().clone();
+                        let read = last.lock().clone();
                         call.ok(RegisterRet::Value(read));
                     }
                 });

@@ -37,7 +37,8 @@ mod upgrade;
 mod workload;
 
 use std::future::Future;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use eraft_env::random::Draws;
 
@@ -49,7 +50,7 @@ static ONE: Mutex<()> = Mutex::new(());
 
 /// Runs a test that starts processes. This thread starts them, and they end with it.
 fn alone<T>(test: impl Future<Output = T>) -> T {
-    let _one = ONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let _one = ONE.lock();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     runtime.expect("a runtime").block_on(test)
 }

@@ -10,10 +10,11 @@ pub(crate) mod minimize;
 pub(crate) mod process_order;
 mod race;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rayon::prelude::*;
 use rustc_hash::FxHashMap;
 
@@ -414,9 +415,9 @@ impl Turns {
             if self.until_violation && one.is_violation() {
                 last.fetch_min(number, Ordering::Relaxed);
             }
-            decided.lock().unwrap_or_else(PoisonError::into_inner).push(one);
+            decided.lock().push(one);
         });
-        let mut decided = decided.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let mut decided = decided.into_inner();
         let last = last.into_inner();
         decided.retain(|decided| decided.number <= last);
         by_rank(&mut decided, |decided| [decided.number, 0]);

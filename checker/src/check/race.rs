@@ -7,10 +7,12 @@
 //!
 //! Invariant: no partition gets a second search before all partitions have been started.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Instant;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::check::Engine;
 use crate::engine::Answer;
@@ -62,7 +64,7 @@ struct Race<'a, M: Model> {
 
 impl<'a, M: Model> Race<'a, M> {
     fn entrants(&self) -> MutexGuard<'_, Vec<Entrant<'a, M>>> {
-        self.entrants.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entrants.lock()
     }
 
     /// What is to be done next: the partition that is searched in the fewest ways gets another one. `None` if there is none.
@@ -121,7 +123,7 @@ pub(crate) fn decide<'a, M: Model>(
         }
         run();
     });
-    let entrants = race.entrants.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let entrants = race.entrants.into_inner();
     entrants.into_iter().map(|entrant| Some((entrant.answer?, entrant.steps))).collect()
 }
 
@@ -180,12 +182,12 @@ mod tests {
     fn all_partitions_are_begun_before_any_is_searched_again() {
         let begun = Mutex::new(Vec::new());
         let search = |place: usize, engine: Engine, _: Arc<AtomicBool>| {
-            begun.lock().unwrap().push((place, engine));
+            begun.lock().push((place, engine));
             (Found::Undecided(format!("{engine:?}")), 1_u64)
         };
         let found = decide::<Register>(3, rules(1), &search);
         let in_turn: Vec<_> = WAYS.iter().flat_map(|engine| (0..3).map(|place| (place, *engine))).collect();
-        assert_eq!(*begun.lock().unwrap(), in_turn);
+        assert_eq!(*begun.lock(), in_turn);
         // The first way is that of a single thread, so its reason is the one to be told.
         for found in found {
             let Some((Answer::Undecided(reason), steps)) = found else { panic!("nothing was decided") };

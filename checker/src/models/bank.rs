@@ -2,7 +2,9 @@
 //! is a single partition.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::model::{Class, Entry, Model};
 
@@ -96,7 +98,7 @@ impl Bank {
     }
 
     fn unknown_accounts(&self) -> MutexGuard<'_, UnknownAccounts> {
-        self.unknown_accounts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unknown_accounts.lock()
     }
 
     pub(crate) fn name(&self, account: u32) -> String {

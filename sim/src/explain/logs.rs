@@ -26,8 +26,9 @@ pub(super) use capture::of;
 
 #[cfg(madsim)]
 mod capture {
+    use parking_lot::Mutex;
+    use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
-    use std::sync::{Arc, Mutex};
 
     use tracing::subscriber::NoSubscriber;
     use tracing::{Dispatch, Level};
@@ -40,7 +41,6 @@ mod capture {
     use crate::observer::logs::TARGET;
     use crate::scenario::{FaultKind, places};
     use crate::scene::label::{INJECTED_FAULT, OPERATOR_ACTION, REMARK};
-    use eraft_sim_cluster::world::lock;
 
     /// The scene has the messages, the entries and the requests in more detail than the components that are left out.
     const FILTER: &str = "madsim=error,eraft=debug,eraft::raft=info,eraft::apply=info,eraft::client=info";
@@ -56,7 +56,7 @@ mod capture {
         let layer = LogLines(move |line: LogLine| {
             let is_end = line.text.starts_with("violation ") || line.text == "phase over";
             if !is_over.fetch_or(is_end && line.metadata.target() == TARGET, Ordering::Relaxed) {
-                lock(&shared).add(line);
+                shared.lock().add(line);
             }
         });
         // With a single subscriber, tracing lets any thread decide that a line is never wanted, even one that has none.
@@ -64,7 +64,7 @@ mod capture {
         let subscriber = tracing_subscriber::registry().with(EnvFilter::new(FILTER)).with(layer);
         let result = tracing::subscriber::with_default(subscriber, run);
         tracing::callsite::rebuild_interest_cache();
-        (result, std::mem::take(&mut *lock(&log)))
+        (result, std::mem::take(&mut *log.lock()))
     }
 
     impl Log {

@@ -1,13 +1,14 @@
 //! The interface between the interpreter and a simulated or real cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use eraft_base::types::{GroupId, NodeId, ShardId, Term};
 use eraft_client::Outcome;
 use eraft_client::history::{Operation, OperationResult};
 use eraft_sim_pure::diagnosis::Statement;
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use super::{Interpreter, StepResult};
@@ -31,11 +32,11 @@ pub struct OutcomeSlot(Arc<Mutex<Option<Outcome<OperationResult>>>>);
 impl OutcomeSlot {
     /// Stores the outcome.
     pub fn set(&self, outcome: &Outcome<OperationResult>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(outcome.clone());
+        *self.0.lock() = Some(outcome.clone());
     }
 
     pub(super) fn get(&self) -> Option<Outcome<OperationResult>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }
 

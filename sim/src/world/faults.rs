@@ -19,7 +19,7 @@ use crate::scenario::{FaultKind, places};
 use crate::schedule::FaultEvent;
 use crate::timing::Spread;
 use crate::world::Run;
-use eraft_sim_cluster::world::{Degradation, Delays, lock};
+use eraft_sim_cluster::world::{Degradation, Delays};
 use eraft_sim_workloads::PROBING_CLIENTS;
 
 /// An entry in the table of active faults.
@@ -85,7 +85,7 @@ impl Run {
         self.world.watcher.fault_started(fault, &hit, || self.world.cut_links());
         if fault.kind().stays_active() {
             let update = updater(&injection);
-            lock(&self.active).insert(fault.id.clone(), Active { fired, injection, effects_before });
+            self.active.lock().insert(fault.id.clone(), Active { fired, injection, effects_before });
             update(self);
         } else if injection.counter.is_some() {
             self.world.count(fault.kind(), self.effects(injection.counter, &hit) > effects_before);
@@ -97,12 +97,12 @@ impl Run {
     pub(crate) fn stays(&self, id: NodeId, how: &str) {
         self.world.watcher.note(&places::name(id), "node.stays", how);
         let at_ms = u64::try_from(self.world.time.elapsed().as_millis()).unwrap_or(u64::MAX);
-        lock(&self.world.hits).push(Hit::staying(&places::name(id), how, at_ms));
+        self.world.hits.lock().push(Hit::staying(&places::name(id), how, at_ms));
     }
 
     /// Ends a fault, and counts it if it had an effect.
     pub(crate) fn end(&self, id: &str) {
-        let Some(Active { fired, injection, effects_before }) = lock(&self.active).remove(id) else { return };
+        let Some(Active { fired, injection, effects_before }) = self.active.lock().remove(id) else { return };
         self.world.watcher.note("world", "fault.end", id);
         self.world.count(fired.fault.kind(), self.effects(injection.counter, &fired.hit) > effects_before);
         (injection.undo)(self, &fired);
@@ -111,7 +111,7 @@ impl Run {
 
     /// Ends every fault and all buggify points at the end of the safety phase.
     pub(crate) fn end_all(&self) {
-        let ids: Vec<String> = lock(&self.active).keys().cloned().collect();
+        let ids: Vec<String> = self.active.lock().keys().cloned().collect();
         ids.iter().for_each(|id| self.end(id));
         self.end_transient_faults();
     }
@@ -120,7 +120,7 @@ impl Run {
     pub(crate) fn end_transient_faults(&self) {
         let is_transient = |(_, active): &(&String, &Active)| !active.fired.fault.kind().is_degradation();
         let ids: Vec<String> =
-            lock(&self.active).iter().filter(is_transient).map(|(id, _)| id.clone()).collect();
+            self.active.lock().iter().filter(is_transient).map(|(id, _)| id.clone()).collect();
         ids.iter().for_each(|id| self.end(id));
         self.admin.end_shutdowns();
         self.world.points.end();
@@ -136,7 +136,7 @@ impl Run {
 
     /// The disks and links that are degraded now.
     pub(super) fn degradation(&self) -> Degradation {
-        let active = lock(&self.active);
+        let active = self.active.lock();
         let delays = self.world.node_ids().into_iter().map(|id| (id, delays_of(&active, Party::Node(id))));
         Degradation::new(&self.world.plan.configuration, delays.collect())
     }
@@ -144,7 +144,7 @@ impl Run {
     /// Whether an active fault of the same kind as `ended` satisfies `test`.
     pub(super) fn overlaps(&self, ended: &Fired, test: impl Fn(&Fired) -> bool) -> bool {
         let kind = ended.fault.kind();
-        lock(&self.active).values().any(|active| active.fired.fault.kind() == kind && test(&active.fired))
+        self.active.lock().values().any(|active| active.fired.fault.kind() == kind && test(&active.fired))
     }
 
     /// Reads `counter` for the parties in `hit`.
@@ -165,7 +165,7 @@ impl Run {
 
     pub(super) fn set_links(&self) {
         let quiet = self.world.quiet_link();
-        let active = lock(&self.active);
+        let active = self.active.lock();
         let mut pairs = self.world.pairs(&self.world.everybody());
         if self.world.plans(FaultKind::NetDegraded) {
             for node in self.world.node_parties() {
@@ -189,7 +189,7 @@ impl Run {
     }
 
     fn set_disks(&self) {
-        let active = lock(&self.active);
+        let active = self.active.lock();
         for id in self.world.node_ids() {
             let factors = active.values().filter_map(|active| match active.condition_on(id) {
                 Some(Condition::SlowDisk(factor)) => u32::try_from(*factor).ok(),
@@ -206,7 +206,7 @@ impl Run {
     }
 
     fn set_clocks(&self) {
-        let active = lock(&self.active);
+        let active = self.active.lock();
         for id in self.world.node_ids() {
             let Some(clock) = self.world.clock_of(id) else { continue };
             let (mut total_speed, mut total_back_ms) = (1.0, 0);

@@ -17,7 +17,7 @@ use crate::scenario::{Action, Direction, FaultKind, RotStore, Stores};
 use crate::schedule::FaultEvent;
 use crate::timing::Spread;
 use crate::world::Run;
-use eraft_sim_cluster::world::{End, Mistake, Phase, lock};
+use eraft_sim_cluster::world::{End, Mistake, Phase};
 
 /// The fraction of messages that `net.delay` delays.
 const DELAYED_SHARE: f64 = 0.5;
@@ -172,7 +172,7 @@ pub(super) fn of(action: &Action) -> Injection {
                 for (id, store) in fired.stores.iter().filter(|(id, _)| run.world.may_lose_data(*id)) {
                     run.world.disk.fail_reads(*id, store.as_deref(), Failure::Next(1));
                     run.world.watcher.state_is_bad(*id);
-                    lock(&run.world.rotten).insert(*id);
+                    run.world.rotten.lock().insert(*id);
                 }
             })
             .undo(|run, fired| {
@@ -473,7 +473,7 @@ impl Run {
                 RotStore::State => self.world.state_store(id),
             };
             if self.world.disk.rot(id, &name, draw) {
-                lock(&self.world.rotten).insert(id);
+                self.world.rotten.lock().insert(id);
                 if store == RotStore::State {
                     self.world.watcher.state_is_bad(id);
                 }

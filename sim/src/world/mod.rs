@@ -17,20 +17,21 @@ mod targets;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use eraft_base::limits::Lowered;
 use eraft_base::mutants::{MutantId, Mutants};
 use eraft_client::history;
+use eraft_sim_cluster::world::Setup;
 pub use eraft_sim_cluster::world::{Outstanding, World};
-use eraft_sim_cluster::world::{Setup, lock};
 use eraft_sim_operators::{Admin, Operators, backup_directory};
 use eraft_sim_pure::{allowances, exemptions};
 use eraft_sim_workloads::Clients;
 #[doc(inline)]
 pub use eraft_sim_workloads::workload;
 use madsim::runtime::Runtime;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use crate::artifact::RunRequest;
@@ -123,11 +124,11 @@ fn execute(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunErr
                 world.measure();
             }
             let run = Arc::new(Run::new(world, backups));
-            *lock(&inner) = Some(run.clone());
+            *inner.lock() = Some(run.clone());
             phases::drive(run, exited, options.until_ms).await
         })
     });
-    let run = lock(&slot).take();
+    let run = slot.lock().take();
     let Some(run) = run else {
         let why = ran.err().map_or_else(|| "the world was not made".to_owned(), |panic| panic.message);
         return Err(RunError::Internal(why));
@@ -174,17 +175,17 @@ impl Run {
             watcher: world.watcher.clone(),
             history: world.history.clone(),
             operations: world.begun.load(std::sync::atomic::Ordering::Relaxed),
-            delivered: lock(&world.delivered).clone(),
+            delivered: world.delivered.lock().clone(),
             buggify: world.points.forced(),
             elapsed: world.time.elapsed(),
             epoch: (world.time.now_time() - world.time.elapsed())
                 .duration_since(UNIX_EPOCH)
                 .unwrap_or_default(),
             ended,
-            hits: lock(&world.hits).clone(),
+            hits: world.hits.lock().clone(),
             measurements: world.watcher.measurements(),
             judged: {
-                let mut judged = lock(&world.judged).clone();
+                let mut judged = world.judged.lock().clone();
                 judged.insert("sim.no_lost_wakeup", world.outstanding.ended());
                 judged
             },

@@ -28,7 +28,7 @@ use crate::scenario::places::{self, Place};
 use crate::scenario::{FaultKind, Heal};
 use crate::timing::Spread;
 use crate::world::Run;
-use eraft_sim_cluster::world::{End, Exit, Phase, Pulse, World, is_led, lock};
+use eraft_sim_cluster::world::{End, Exit, Phase, Pulse, World, is_led};
 
 /// The time between two looks for a leader.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -217,7 +217,7 @@ fn heal(run: &Run, group: u64, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
     draw.shuffle(&mut nodes);
     let majority = nodes.len() / 2 + 1;
     // Nodes with rotten data are a minority, and stay among the nodes that are not healed.
-    let rotten = lock(&world.rotten).clone();
+    let rotten = world.rotten.lock().clone();
     nodes.sort_by_key(|id| (world.has_bad_log(*id), rotten.contains(id), !world.is_member(*id)));
     // Either all nodes of a group have begun, or none.
     let has_begun = nodes.iter().filter(|id| world.is_member(**id)).count() >= majority;

@@ -3,8 +3,8 @@
 //! Every group adds one client and the same number of keys. CPU time is free, and no oracle runs.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use eraft_base::mutants::Mutants;
@@ -13,10 +13,11 @@ use eraft_client::{Client, ClientOptions, Env, Store};
 use eraft_env::link::{Channel, Party, Route};
 use eraft_machine::session::SESSION_PREFIX;
 use eraft_machine::shardkv::data_of_key;
-use eraft_sim_cluster::world::{Setup, World, lock};
+use eraft_sim_cluster::world::{Setup, World};
 use eraft_sim_operators::Operators;
 use madsim::runtime::Runtime;
 use madsim::time::sleep;
+use parking_lot::Mutex;
 
 use crate::disk::{DiskConfig, DiskSim};
 use crate::net::madsim_config;
@@ -122,7 +123,7 @@ impl Trial {
         world.net.set_sink(Some(Box::new(move |message, _| {
             let Route { from, to, channel } = message.route;
             if channel == Channel::Client && (is_ctrler(from) || is_ctrler(to)) {
-                let (requests, bytes) = &mut *lock(&counted);
+                let (requests, bytes) = &mut *counted.lock();
                 *requests += u64::from(is_ctrler(to));
                 *bytes += message.bytes as u64;
             }
@@ -131,7 +132,7 @@ impl Trial {
         counts.completed.store(0, Relaxed);
         sleep(Duration::from_secs(self.seconds)).await;
 
-        let (ctrler_requests, ctrler_bytes) = *lock(&traffic);
+        let (ctrler_requests, ctrler_bytes) = *traffic.lock();
         let mut figures = Figures {
             completed: counts.completed.load(Relaxed),
             failed: counts.failed.load(Relaxed),

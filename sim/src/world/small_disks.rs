@@ -11,7 +11,7 @@ use eraft_base::types::{ConfigNum, GroupId, Index, NodeId, ShardId};
 use eraft_node::replica::disk_margin;
 use eraft_proto::shardkv::Tenure;
 use eraft_proto::shardkv::tenure::Stage;
-use eraft_sim_cluster::world::{World, lock};
+use eraft_sim_cluster::world::World;
 use eraft_sim_pure::diagnosis::{Statement, Violation};
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
@@ -66,7 +66,7 @@ impl Run {
         reserve: u64,
     ) -> bool {
         let world = &*self.world;
-        let mut small = lock(&self.small_disks);
+        let mut small = self.small_disks.lock();
         // The controllers hold no data whose size would matter.
         let nodes: Vec<NodeId> = nodes.filter(|node| Place::of(*node) != Place::Ctrlers).collect();
         let by_clients = small.added_by_clients(world);
@@ -92,18 +92,18 @@ impl Run {
     pub(super) async fn watch_small_disks(&self) {
         loop {
             sleep(LOOK_EVERY).await;
-            lock(&self.small_disks).look(&self.world);
+            self.small_disks.lock().look(&self.world);
         }
     }
 
     /// Waits for the progress that small disks allow after the fault phase, and then removes their limits.
     pub(super) async fn enlarge_small_disks(&self) {
         let world = &*self.world;
-        let is_small = !lock(&self.small_disks).disks.is_empty();
+        let is_small = !self.small_disks.lock().disks.is_empty();
         if is_small && !world.has_hit(|kind| !is_transient(kind)) {
             self.await_progress().await;
         }
-        for node in std::mem::take(&mut lock(&self.small_disks).disks).into_keys() {
+        for node in std::mem::take(&mut self.small_disks.lock().disks).into_keys() {
             world.disk.set_capacity(node, None);
         }
         world.watcher.disks_measured(DiskLevels::default());
@@ -121,7 +121,7 @@ impl Run {
         let deadline = world.time.elapsed() + Duration::from_millis(within_ms);
         world.judged(RESOURCE_SPACE, 1);
         loop {
-            let Some((kind, what)) = lock(&self.small_disks).overdue(world, &applied) else { return };
+            let Some((kind, what)) = self.small_disks.lock().overdue(world, &applied) else { return };
             if world.time.elapsed() >= deadline {
                 return report(
                     world,

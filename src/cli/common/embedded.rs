@@ -5,9 +5,10 @@
 
 use std::cell::RefCell;
 use std::ffi::OsString;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use clap::Parser as _;
+use parking_lot::Mutex;
 
 use crate::cli::Cli;
 use crate::cli::common::output::Output;
@@ -41,7 +42,7 @@ pub(crate) fn arguments() -> Option<Vec<OsString>> {
 /// Passes the output so far to `write` and returns true, if the calling thread works for an embedded command.
 pub(crate) fn capture(write: impl FnOnce(&mut Ended)) -> bool {
     let Some(invocation) = CURRENT.with_borrow(Clone::clone) else { return false };
-    write(&mut invocation.ended.lock().unwrap_or_else(PoisonError::into_inner));
+    write(&mut invocation.ended.lock());
     true
 }
 
@@ -63,7 +64,7 @@ pub fn run_embedded(arguments: Vec<String>, stop: impl Future) -> std::io::Resul
     });
     drop(runtime);
     CURRENT.set(None);
-    let mut ended = std::mem::take(&mut *invocation.ended.lock().unwrap_or_else(PoisonError::into_inner));
+    let mut ended = std::mem::take(&mut *invocation.ended.lock());
     ended.code = result.map(|result| match result {
         Ok(()) => 0,
         Err(failure) => {

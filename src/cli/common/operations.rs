@@ -1,9 +1,8 @@
 //! Adapts [`eraft_ops`] to the command line: errors become exit codes, and events go to standard error.
 
-use std::sync::{Mutex, PoisonError};
-
 use bytesize::ByteSize;
 use indicatif::{ProgressBar, ProgressStyle};
+use parking_lot::Mutex;
 
 use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::output::note;
@@ -27,7 +26,7 @@ impl From<Error> for Failure {
 pub(crate) fn reporter() -> Reporter {
     let bar = Mutex::new(None::<ProgressBar>);
     Reporter::new(move |event| {
-        let mut bar = bar.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bar = bar.lock();
         match event {
             Event::Warning(text) | Event::Waiting(text) => match &*bar {
                 Some(bar) => bar.suspend(|| note(text)),

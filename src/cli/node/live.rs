@@ -3,8 +3,10 @@
 //! A `config set` change lasts until the next restart or SIGHUP. SIGHUP reloads the configuration file and gives every
 //! reloadable setting the value that it would have after a restart.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::cli::common::failure::{Failure, nearest};
 use crate::cli::common::values::{byte_count, duration, positive_ms, range_ms};
@@ -139,7 +141,7 @@ impl Live {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 
     /// Gives the settings the values `to`. If one of them is refused, none changes.

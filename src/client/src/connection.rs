@@ -16,12 +16,13 @@ mod line;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
@@ -204,7 +205,7 @@ impl Connection {
     }
 
     pub(super) fn slow_answer(&self) -> MutexGuard<'_, SlowAnswer> {
-        self.slow_answer.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slow_answer.lock()
     }
 
     pub(super) fn unanswered(&self, waited: Duration) -> Lost {

@@ -9,9 +9,10 @@
 //! node's hash. The node refuses all other requests with that hash, because a copy may run at the former address.
 
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// What a client or a node knows about the addresses of its controllers.
@@ -34,7 +35,7 @@ impl Controllers {
     }
 
     fn followed(&self) -> MutexGuard<'_, BTreeSet<u64>> {
-        self.followed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.followed.lock()
     }
 
     /// The hash for requests; 0 if none is known.

@@ -4,9 +4,9 @@
 //! of each request, and a node to check the sender.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -27,7 +27,7 @@ pub struct Epochs {
 
 impl Epochs {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupId, Registration>> {
-        self.groups.lock().unwrap_or_else(PoisonError::into_inner)
+        self.groups.lock()
     }
 
     /// The registration of `group`; an empty one if none is known.

@@ -193,7 +193,7 @@ fn a_file_gets_what_memory_gets() {
 fn recorder_reads_the_clock_while_no_other_thread_can_write() {
     let recorder = Recorder::in_memory();
     let now_ns = || {
-        assert!(recorder.state.try_lock().is_err());
+        assert!(recorder.state.try_lock().is_none());
         1
     };
     let handle = recorder.invoke_now(1, &put("a", "1"), now_ns);

@@ -7,8 +7,8 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv6Addr, SocketAddr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use xxhash_rust::xxh3::xxh3_64;
 
 #[cfg(not(madsim))]
@@ -25,7 +25,7 @@ const DISCARD_PREFIX: u128 = 0x0100 << 112;
 static NAMES: Mutex<BTreeMap<SocketAddr, String>> = Mutex::new(BTreeMap::new());
 
 fn names() -> MutexGuard<'static, BTreeMap<SocketAddr, String>> {
-    NAMES.lock().unwrap_or_else(PoisonError::into_inner)
+    NAMES.lock()
 }
 
 /// Converts `addresses` to socket addresses in the same order, with stand-ins for names. A stand-in is valid for every

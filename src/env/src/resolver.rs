@@ -10,9 +10,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 /// How long a connection attempt waits for a running lookup when a previous result is available. A healthy name server
@@ -58,11 +59,11 @@ impl Resolver {
         static BY_PROCESS: Mutex<BTreeMap<u32, Resolver>> = Mutex::new(BTreeMap::new());
         let process = std::process::id();
         let new = || Resolver::new(|host| Ok((host, 0).to_socket_addrs()?.collect()));
-        BY_PROCESS.lock().unwrap_or_else(PoisonError::into_inner).entry(process).or_insert_with(new).clone()
+        BY_PROCESS.lock().entry(process).or_insert_with(new).clone()
     }
 
     fn hosts(&self) -> MutexGuard<'_, BTreeMap<String, Host>> {
-        self.hosts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.hosts.lock()
     }
 
     fn outcome(&self, host: &str) -> Option<Outcome> {
@@ -168,7 +169,7 @@ mod tests {
     fn scripted() -> (Resolver, mpsc::Sender<io::Result<Vec<SocketAddr>>>) {
         let (answer, answers) = mpsc::channel();
         let answers = Mutex::new(answers);
-        (Resolver::new(move |_| answers.lock().unwrap().recv().unwrap_or(Ok(Vec::new()))), answer)
+        (Resolver::new(move |_| answers.lock().recv().unwrap_or(Ok(Vec::new()))), answer)
     }
 
     /// Lets the running lookup, or a new one, finish with `result`.

@@ -7,7 +7,9 @@
 
 use std::collections::BTreeMap;
 use std::future::ready;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::names::{check_file_name, check_store_name};
 use super::{BoxFuture, StorageError, Store, Volume};
@@ -69,8 +71,8 @@ impl MemoryVolume {
     /// The synchronous version of [`Volume::open`].
     pub fn open_store(&self, name: &str) -> Result<MemoryStore, StorageError> {
         check_store_name(name)?;
-        let content = lock(&self.device).stores.entry(name.to_string()).or_default().clone();
-        let mut guard = lock(&content);
+        let content = self.device.lock().stores.entry(name.to_string()).or_default().clone();
+        let mut guard = content.lock();
         if guard.open {
             let action = format!("opening the store {name}");
             return Err(StorageError::Io { action, reason: "it is already open".to_string() });
@@ -84,16 +86,16 @@ impl MemoryVolume {
     /// Makes the next write to the store `name` fail with `error` without applying any of it, to simulate a
     /// disk error. Returns false if there is no such store.
     pub fn fail_next_write(&self, name: &str, error: StorageError) -> bool {
-        let device = lock(&self.device);
+        let device = self.device.lock();
         let Some(content) = device.stores.get(name) else { return false };
-        lock(content).fail_next = Some(error);
+        content.lock().fail_next = Some(error);
         true
     }
 
     fn remove_store(&self, name: &str) -> Result<(), StorageError> {
         check_store_name(name)?;
-        let mut device = lock(&self.device);
-        if device.stores.get(name).is_some_and(|content| lock(content).open) {
+        let mut device = self.device.lock();
+        if device.stores.get(name).is_some_and(|content| content.lock().open) {
             let action = format!("removing the store {name}");
             return Err(StorageError::Io { action, reason: "it is open".to_string() });
         }
@@ -102,9 +104,9 @@ impl MemoryVolume {
     }
 
     fn count_bytes(&self) -> u64 {
-        let device = lock(&self.device);
+        let device = self.device.lock();
         let of_map = |map: &Map| map.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
-        let stores: usize = device.stores.values().map(|content| of_map(&lock(content).map)).sum();
+        let stores: usize = device.stores.values().map(|content| of_map(&content.lock().map)).sum();
         let files: usize = device.files.values().map(Vec::len).sum();
         (stores + files) as u64
     }
@@ -120,16 +122,16 @@ impl Volume for MemoryVolume {
     }
 
     fn list(&self) -> BoxFuture<Result<Vec<String>, StorageError>> {
-        Box::pin(ready(Ok(lock(&self.device).stores.keys().cloned().collect())))
+        Box::pin(ready(Ok(self.device.lock().stores.keys().cloned().collect())))
     }
 
     fn read_file(&self, name: &str) -> BoxFuture<Result<Option<Vec<u8>>, StorageError>> {
-        Box::pin(ready(check_file_name(name).map(|()| lock(&self.device).files.get(name).cloned())))
+        Box::pin(ready(check_file_name(name).map(|()| self.device.lock().files.get(name).cloned())))
     }
 
     fn replace_file(&self, name: &str, content: Vec<u8>) -> BoxFuture<Result<(), StorageError>> {
         Box::pin(ready(check_file_name(name).map(|()| {
-            lock(&self.device).files.insert(name.to_string(), content);
+            self.device.lock().files.insert(name.to_string(), content);
         })))
     }
 
@@ -159,28 +161,28 @@ impl Default for MemoryStore {
 
 impl Drop for MemoryStore {
     fn drop(&mut self) {
-        lock(&self.content).open = false;
+        self.content.lock().open = false;
     }
 }
 
 impl View for MemoryStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, ViewError> {
-        View::get(&*lock(&self.content).map, key)
+        View::get(&*self.content.lock().map, key)
     }
 
     fn page(&self, range: &KeyRange, limit: PageLimit) -> Result<Vec<Pair>, ViewError> {
-        lock(&self.content).map.page(range, limit)
+        self.content.lock().map.page(range, limit)
     }
 }
 
 impl Store for MemoryStore {
     fn write(&self, batch: Batch) -> BoxFuture<Result<(), StorageError>> {
-        let result = lock(&self.content).write(batch);
+        let result = self.content.lock().write(batch);
         Box::pin(ready(result))
     }
 
     fn snapshot(&self) -> Result<Arc<dyn View + Send + Sync>, StorageError> {
-        Ok(Arc::new(Snapshot(lock(&self.content).map.clone())))
+        Ok(Arc::new(Snapshot(self.content.lock().map.clone())))
     }
 }
 
@@ -195,11 +197,6 @@ impl View for Snapshot {
     fn page(&self, range: &KeyRange, limit: PageLimit) -> Result<Vec<Pair>, ViewError> {
         self.0.page(range, limit)
     }
-}
-
-/// Locks even after a panic in another thread, because every change under these locks is a single step.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

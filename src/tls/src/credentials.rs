@@ -5,8 +5,10 @@
 
 use std::mem::discriminant;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::chain::Step;
 use super::check::{Defect, Holder, Purpose, verify};
@@ -66,7 +68,7 @@ impl Credentials {
     }
 
     fn refreshed(&self) -> MutexGuard<'_, State> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if state.checked.elapsed() >= RELOAD_EVERY {
             state.checked = Instant::now();
             let failure = self.reload(&mut state, SystemTime::now()).err();

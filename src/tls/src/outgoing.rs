@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -100,7 +101,7 @@ struct Failing(Mutex<BTreeMap<SocketAddr, String>>);
 
 impl Failing {
     fn note(&self, address: SocketAddr, failure: Option<&io::Error>) {
-        let mut failing = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failing = self.0.lock();
         let Some(failure) = failure.map(ToString::to_string) else {
             failing.remove(&address);
             return;
@@ -116,7 +117,7 @@ impl Secure for Securing {
     fn secure(&self, stream: TcpStream, host: String) -> BoxFuture<io::Result<BoxWire>> {
         let (files, failing) = (self.credentials.files.clone(), self.failing.clone());
         let loaded = self.credentials.current();
-        *self.permissions.lock().unwrap_or_else(PoisonError::into_inner) = permissions_in(&loaded);
+        *self.permissions.lock() = permissions_in(&loaded);
         let config = config(&loaded, self.protocol);
         let is_optional = self.is_optional;
         Box::pin(async move {
@@ -136,7 +137,7 @@ impl Secure for Securing {
     }
 
     fn permissions(&self) -> Option<Permissions> {
-        self.permissions.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.permissions.lock().clone()
     }
 }
 

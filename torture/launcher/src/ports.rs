@@ -7,7 +7,8 @@ use std::io;
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream, UdpSocket};
 use std::ops::Range;
 use std::os::fd::OwnedFd;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// The first port. The range is above the ports that eraft uses by default, and below those of outgoing connections.
 const FIRST: u16 = 11_000;
@@ -61,7 +62,7 @@ pub fn free_ports(count: u16) -> io::Result<u16> {
         let limit = format!("{count} consecutive ports exceed the limit of {BLOCK_PORTS}");
         return Err(io::Error::new(io::ErrorKind::InvalidInput, limit));
     }
-    let mut blocks = OWN.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut blocks = OWN.lock();
     loop {
         match blocks.last_mut().and_then(|block| block.give(count)) {
             Some(first) => return Ok(first),

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use eraft_base::mutants::Mutants;
@@ -17,6 +17,7 @@ use eraft_base::types::NodeId;
 use eraft_env::link::Party;
 use eraft_launcher::{Member, Service, serve};
 use eraft_sim::scenario::places::Place;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
 use crate::net::Net;
@@ -132,7 +133,7 @@ impl Cluster {
     }
 
     fn slots(&self) -> MutexGuard<'_, BTreeMap<NodeId, Slot>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock()
     }
 
     /// Creates the network between these nodes, with one proxy per node.
@@ -140,7 +141,7 @@ impl Cluster {
         let slots = Arc::downgrade(&self.slots);
         let running = move || {
             let Some(slots) = slots.upgrade() else { return Vec::new() };
-            let slots = slots.lock().unwrap_or_else(PoisonError::into_inner);
+            let slots = slots.lock();
             let running =
                 slots.iter().filter_map(|(id, slot)| Some((Party::Node(*id), slot.process.as_ref()?.id())));
             running.collect()

@@ -6,9 +6,9 @@ use std::collections::btree_map::Entry;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::OwnedFd;
-use std::sync::{Mutex, PoisonError};
 
 use eraft_base::types::GroupId;
+use parking_lot::Mutex;
 use rustix::net::{AddressFamily, SocketType, bind, getsockname, socket};
 
 /// The number of nodes of such a group.
@@ -21,7 +21,7 @@ pub struct Nobody(Mutex<BTreeMap<GroupId, Vec<(OwnedFd, SocketAddr)>>>);
 impl Nobody {
     /// The addresses of `group`, as a list for a command line.
     pub fn addresses(&self, group: GroupId) -> io::Result<String> {
-        let mut groups = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut groups = self.0.lock();
         let taken = match groups.entry(group) {
             Entry::Occupied(taken) => taken.into_mut(),
             Entry::Vacant(place) => place.insert((0..NODES).map(|_| take()).collect::<io::Result<_>>()?),

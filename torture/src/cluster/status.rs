@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use eraft_base::types::NodeId;
@@ -12,6 +11,7 @@ use eraft_proto::admin::admin_client::AdminClient;
 use eraft_proto::admin::{Status, StatusRequest};
 use eraft_sim::scenario::places::{self, Place};
 use futures_util::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::layout::Layout;
@@ -29,7 +29,7 @@ type Ask = Box<dyn Fn() -> BoxFuture<Option<Status>> + Send>;
 static OPEN: Mutex<BTreeMap<SocketAddr, Ask>> = Mutex::new(BTreeMap::new());
 
 fn open() -> MutexGuard<'static, BTreeMap<SocketAddr, Ask>> {
-    OPEN.lock().unwrap_or_else(PoisonError::into_inner)
+    OPEN.lock()
 }
 
 /// The status of the node at this address, if it answers.

@@ -1,7 +1,6 @@
 //! Attributes connections to clients. All clients run in this process, so the kernel cannot tell them apart.
 
 use std::io;
-use std::sync::PoisonError;
 
 use eraft_env::BoxFuture;
 use eraft_env::link::Party;
@@ -22,7 +21,7 @@ pub struct Named {
 impl Named {
     fn name(&self, stream: &TcpStream) -> io::Result<()> {
         let local = stream.local_addr()?;
-        let mut clients = self.net.shared.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.net.shared.clients.lock();
         clients.insert(local, self.client);
         Ok(())
     }

@@ -12,12 +12,13 @@ mod proxy;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use eraft_base::types::NodeId;
 use eraft_env::link::{Link, Party};
 use eraft_env::random::Draws;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -85,7 +86,7 @@ impl Net {
     }
 
     fn proxies(&self) -> MutexGuard<'_, Vec<AbortHandle>> {
-        self.shared.proxies.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.proxies.lock()
     }
 
     /// Stops accepting connections.
@@ -111,7 +112,7 @@ impl Net {
     }
 
     fn seal(&self, parties: &[Party], fate: Fate) -> usize {
-        let open = self.shared.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let open = self.shared.open.lock();
         let hit =
             open.values().filter(|open| parties.contains(&open.dialler) || parties.contains(&open.node));
         hit.filter(|open| open.fate.send_replace(fate) == Fate::Goes).count()
@@ -120,7 +121,7 @@ impl Net {
     fn enter(&self, dialler: Party, node: Party) -> (Entry, watch::Receiver<Fate>) {
         let number = self.shared.opened.fetch_add(1, Ordering::Relaxed);
         let (fate, changes) = watch::channel(Fate::Goes);
-        let mut open = self.shared.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.shared.open.lock();
         open.insert(number, Open { dialler, node, fate });
         (Entry { shared: self.shared.clone(), number }, changes)
     }
@@ -134,6 +135,6 @@ struct Entry {
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        self.shared.open.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.number);
+        self.shared.open.lock().remove(&self.number);
     }
 }

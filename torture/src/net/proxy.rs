@@ -3,7 +3,6 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use eraft_env::link::Party;
@@ -37,7 +36,7 @@ pub async fn serve(net: Net, node: Party, listener: TcpListener, target: SocketA
 
 /// The party that has dialled `at` from the address `from`.
 async fn party_at(net: &Net, from: SocketAddr, at: SocketAddr) -> Party {
-    let client = || net.shared.clients.lock().unwrap_or_else(PoisonError::into_inner).remove(&from);
+    let client = || net.shared.clients.lock().remove(&from);
     if let Some(client) = client() {
         return client;
     }
@@ -199,7 +198,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         net.serve(NodeId(1), listener, target).unwrap();
         let stream = TcpStream::connect(address).await.unwrap();
-        net.shared.clients.lock().unwrap().insert(stream.local_addr().unwrap(), STRANGER);
+        net.shared.clients.lock().insert(stream.local_addr().unwrap(), STRANGER);
         (net, stream)
     }
 

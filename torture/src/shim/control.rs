@@ -6,9 +6,9 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
 use eraft_sim::scenario::Stores;
+use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 
 /// The offset of the clocks: a number that says which of the two counts, then both clocks.
@@ -134,7 +134,7 @@ impl Control {
 
     /// Changes the clock atomically, by writing the inactive slot and then switching to it.
     fn set_clock(&self, change: impl FnOnce(Clock) -> Clock) -> io::Result<()> {
-        let mut state = self.clock.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.clock.lock();
         let (place, clock) = (1 - state.0, change(state.1));
         let numbers = [clock.base_ns, clock.ahead_ns, clock.rate_ppm, clock.behind_ns];
         let bytes: Vec<u8> = numbers.iter().flat_map(|number| number.to_ne_bytes()).collect();

@@ -1,8 +1,8 @@
 //! The workload clients. Each executes its part of the plan, phase by phase, using the real client library.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use eraft_client::{Client, ClientOptions, Outcome};
@@ -11,6 +11,7 @@ use eraft_env::link::Party;
 use eraft_sim::outcome::Violation;
 use eraft_sim::scenario::places::Place;
 use eraft_sim::schedule::{Memory, Operation, OperationKind};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -150,7 +151,7 @@ impl World {
 }
 
 fn pop(queue: &Mutex<VecDeque<Operation>>) -> Option<Operation> {
-    queue.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
+    queue.lock().pop_front()
 }
 
 impl Work {

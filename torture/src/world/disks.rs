@@ -10,7 +10,7 @@ use eraft_env::random::Draw;
 use eraft_sim::scenario::places::nodes;
 use eraft_sim::scenario::{Action, RotStore};
 
-use super::{World, lock};
+use super::World;
 use crate::delivery::injection::{self, Condition, Injection};
 use crate::shim::{Order, lose_power};
 
@@ -94,7 +94,7 @@ impl World {
 
     /// Sets all disks and clocks from the table of faults.
     pub(super) fn set_disks(&self) -> Result<(), String> {
-        let active = lock(&self.active);
+        let active = self.active.lock();
         for id in self.cluster.layout().nodes().keys() {
             let Some(control) = self.cluster.control(*id) else { continue };
             let own = active.values().filter(|active| active.hit.contains(&Party::Node(*id)));

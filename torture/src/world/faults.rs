@@ -15,7 +15,7 @@ use eraft_sim::schedule::FaultEvent;
 use eraft_sim::words;
 use tokio::time::sleep;
 
-use super::{World, lock};
+use super::World;
 use crate::delivery::injection::{self, Injection};
 use crate::delivery::{self, Delivery};
 use crate::net::{Effect, Fault};
@@ -58,7 +58,7 @@ impl World {
             parties: hit.iter().copied().map(places::party_name).collect(),
         };
         self.note(&words::of_fault(&fault, Some(&happened)));
-        lock(&self.hits).push(happened);
+        self.hits.lock().push(happened);
         self.begin(&fault, &hit, &mut draw).await?;
         if let Some(duration_ms) = fault.duration_ms {
             sleep(Duration::from_millis(duration_ms)).await;
@@ -82,7 +82,7 @@ impl World {
         let activate = |effects: Vec<Effect>| {
             let links = effects.into_iter().map(|effect| self.net.links.begin(owner, effect)).collect();
             let active = Active { action: fault.action.clone(), hit: hit.to_vec(), links, effects_before };
-            lock(&self.active).insert(owner.to_owned(), active);
+            self.active.lock().insert(owner.to_owned(), active);
             self.set_disks()
         };
         let affected = match injection::of(&fault.action) {
@@ -125,7 +125,7 @@ impl World {
 
     /// Ends an active fault, and counts it if it had an effect.
     fn end(&self, id: &str) {
-        let Some(active) = lock(&self.active).remove(id) else { return };
+        let Some(active) = self.active.lock().remove(id) else { return };
         self.net.links.end(id);
         match injection::of(&active.action) {
             Injection::PauseNodes => places::nodes(&active.hit).for_each(|id| self.cluster.resume(id)),
@@ -145,7 +145,7 @@ impl World {
 
     /// Ends every fault, including those without a duration.
     pub(super) fn end_all(&self) {
-        let ids: Vec<String> = lock(&self.active).keys().cloned().collect();
+        let ids: Vec<String> = self.active.lock().keys().cloned().collect();
         ids.iter().for_each(|id| self.end(id));
         self.net.links.end_all();
         for id in self.cluster.layout().nodes().keys() {
@@ -154,7 +154,7 @@ impl World {
                 self.note(&format!("healing a disk: {error}"));
             }
         }
-        lock(&self.clients).values().for_each(|client| _ = client.progress.paused.send_replace(false));
+        self.clients.lock().values().for_each(|client| _ = client.progress.paused.send_replace(false));
     }
 
     /// Shuts nodes down gracefully and starts them again. Nodes that are already down are started too.
@@ -174,7 +174,7 @@ impl World {
 
     fn stop_client(&self, client: Party, owner: &str) -> bool {
         let Party::Client(number) = client else { return false };
-        let mut clients = lock(&self.clients);
+        let mut clients = self.clients.lock();
         let Some(client) = clients.get_mut(&number).filter(|client| client.owner.is_none()) else {
             return false;
         };
@@ -186,7 +186,9 @@ impl World {
     /// Restarts the clients that the fault `owner` crashed or, with `None`, all crashed clients.
     pub(super) async fn start_clients(self: &Arc<Self>, owner: Option<&str>) {
         let is_chosen = |by: &Option<String>| by.is_some() && (owner.is_none() || by.as_deref() == owner);
-        let ended: Vec<_> = lock(&self.clients)
+        let ended: Vec<_> = self
+            .clients
+            .lock()
             .iter()
             .filter(|(_, client)| is_chosen(&client.owner))
             .map(|(number, client)| (*number, client.progress.clone()))
@@ -199,7 +201,7 @@ impl World {
     /// Pauses or resumes a client. A paused client starts no operations, and traffic to it is held back.
     fn pause_client(&self, client: Party, is_paused: bool) -> bool {
         let Party::Client(number) = client else { return false };
-        let clients = lock(&self.clients);
+        let clients = self.clients.lock();
         let Some(state) = clients.get(&number) else { return false };
         state.progress.paused.send_replace(is_paused);
         let name = format!("pause of c{number}");

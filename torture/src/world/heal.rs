@@ -12,7 +12,7 @@ use eraft_sim::scenario::places::{self, Place};
 use eraft_sim::scenario::{Direction, Heal};
 use tokio::time::{Instant, sleep};
 
-use super::{World, lock};
+use super::World;
 use crate::cluster::status;
 use crate::net::{Effect, How};
 
@@ -67,7 +67,7 @@ impl World {
     fn stays(&self, id: NodeId, how: &str) -> Result<(), String> {
         let name = places::name(id);
         self.note(&format!("{name} stays {how}"));
-        lock(&self.hits).push(Hit::staying(&name, how, self.elapsed_ms()));
+        self.hits.lock().push(Hit::staying(&name, how, self.elapsed_ms()));
         let effect = match how {
             "dead" => {
                 self.cluster.kill(id, None);

@@ -5,11 +5,9 @@
 //! a *copy*: a different key that is checked independently.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
 use bytes::Bytes;
-
-use super::lock;
+use parking_lot::Mutex;
 
 /// The maximum number of writes per key that are in flight or have an unknown outcome. With this limit, the
 /// checker decides rounds of thousands of operations within a million steps; without it, that many steps make
@@ -47,7 +45,7 @@ impl Keys {
 
     /// The key for an operation on key `number` of the plan.
     pub(super) fn take(&self, number: u64, is_write: bool) -> Key {
-        let mut loads = lock(&self.loads);
+        let mut loads = self.loads.lock();
         let copies = loads.entry(number).or_default();
         let has_room = |load: &Load| load.operations < OPERATIONS_MAX && load.unanswered < UNANSWERED_MAX;
         let copy = copies.iter().position(has_room).unwrap_or(copies.len());
@@ -61,7 +59,7 @@ impl Keys {
 
     /// A write to `key` has an answer.
     pub(super) fn answered(&self, key: Key) {
-        let mut loads = lock(&self.loads);
+        let mut loads = self.loads.lock();
         if let Some(load) = loads.get_mut(&key.number).and_then(|copies| copies.get_mut(key.copy)) {
             load.unanswered -= 1;
         }
@@ -69,7 +67,7 @@ impl Keys {
 
     /// All copies of key `number` of the plan, one at least.
     pub(super) fn copies(&self, number: u64) -> impl Iterator<Item = Key> + use<> {
-        let copies = lock(&self.loads).get(&number).map_or(1, Vec::len);
+        let copies = self.loads.lock().get(&number).map_or(1, Vec::len);
         (0..copies).map(move |copy| Key { number, copy })
     }
 

@@ -15,7 +15,7 @@ mod triggers;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use eraft_client::history::Recorder;
@@ -23,6 +23,7 @@ use eraft_env::random::Draws;
 use eraft_sim::outcome::{Hit, Violation};
 use eraft_sim::scenario::FaultKind;
 use eraft_sim::schedule::Plan;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep};
@@ -114,10 +115,6 @@ pub struct Remains {
     pub took: Duration,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl World {
     /// Prepares a run of `plan`, which was generated from `seed`. Keys start with `prefix`, so that runs on
     /// the same cluster do not interfere.
@@ -171,8 +168,8 @@ impl World {
         Ok(Remains {
             operations: self.begun.load(Ordering::Relaxed),
             acknowledged: self.acknowledged.load(Ordering::Relaxed) + self.answered.load(Ordering::Relaxed),
-            delivered: lock(&self.delivered).clone(),
-            hits: lock(&self.hits).clone(),
+            delivered: self.delivered.lock().clone(),
+            hits: self.hits.lock().clone(),
             violation: self.violation.borrow().clone(),
             clients: self.history.clients(),
             took: self.elapsed(),
@@ -235,13 +232,13 @@ impl World {
 
     async fn start_client(self: &Arc<Self>, number: u64, progress: Arc<Progress>) {
         let task = self.spawn(self.clone().run_client(progress.clone())).await;
-        lock(&self.clients).insert(number, ClientState { progress, task, owner: None });
+        self.clients.lock().insert(number, ClientState { progress, task, owner: None });
     }
 
     /// Resolves when all clients and operators have done their work.
     async fn are_done(&self, operators: &[AbortHandle]) -> Result<(), String> {
         loop {
-            let is_over = lock(&self.clients).values().all(|client| client.task.is_finished())
+            let is_over = self.clients.lock().values().all(|client| client.task.is_finished())
                 && operators.iter().all(AbortHandle::is_finished);
             while let Some(ended) = self.tasks.lock().await.try_join_next() {
                 match ended {
@@ -282,6 +279,6 @@ impl World {
     }
 
     fn count(&self, kind: FaultKind, is_delivered: bool) {
-        *lock(&self.delivered).entry(kind).or_default() += u64::from(is_delivered);
+        *self.delivered.lock().entry(kind).or_default() += u64::from(is_delivered);
     }
 }

@@ -15,7 +15,7 @@ use eraft_sim::schedule::{FaultEvent, Placed};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
-use super::{Phase, World, lock};
+use super::{Phase, World};
 use crate::cluster::process::{self, Said};
 
 /// The deadline of one command, in seconds.
@@ -185,7 +185,7 @@ impl World {
         let Some(command) = fault.command(&config.placed(), groups, draw) else { return Ok(()) };
         let words = command.to_string();
         self.note(&format!("an operator commands: {words}"));
-        lock(&self.hits).push(Hit {
+        self.hits.lock().push(Hit {
             fault: fault.id.clone(),
             at_ms: self.elapsed_ms(),
             parties: vec![words],

@@ -12,7 +12,6 @@ use super::Checks;
 use crate::disk::Inventory;
 use crate::observer::applies_to;
 use crate::scenario::oracles::RESOURCE_DISK;
-use eraft_sim_cluster::world::lock;
 
 /// A node has a few small files, such as its identity and the pointer to its state store.
 const FILES_MAX: usize = 8;
@@ -41,7 +40,7 @@ impl Checks<'_> {
         let disk = self.world.disk.counters(node);
         self.world.watcher.views().get(&node).is_some_and(|view| view.is_up)
             && !self.world.watcher.usage(node).is_installing
-            && !lock(&self.world.rotten).contains(&node)
+            && !self.world.rotten.lock().contains(&node)
             && !self.world.is_astray(node)
             && disk.write_errors + disk.read_errors + disk.full == 0
     }

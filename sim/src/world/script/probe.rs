@@ -4,8 +4,8 @@
 //! position, and the state shows in which order and how often commands were applied.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use eraft_sim_pure::diagnosis::{Statement, Value};
 use eraft_sim_pure::statement;
 use futures_util::future::join_all;
 use madsim::time::{sleep, timeout};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 
 use super::{Checked, POLL_INTERVAL, Script, until};
@@ -129,7 +130,7 @@ impl Probe {
     }
 
     fn acknowledged(&self) -> MutexGuard<'_, BTreeSet<u64>> {
-        self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner)
+        self.acknowledged.lock()
     }
 }
 

@@ -9,8 +9,8 @@
 mod parking;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use eraft_base::limits::Limit;
 use eraft_base::types::{Index, NodeId};
@@ -25,6 +25,7 @@ use crate::disk::DiskSim;
 use crate::observer::Watcher;
 use crate::schedule::Configuration;
 use parking::Parking;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The points of one run.
 pub struct Points {
@@ -72,7 +73,7 @@ impl Points {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// The probability of `point`, if it can still fire.

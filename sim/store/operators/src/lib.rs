@@ -10,7 +10,9 @@ mod commands;
 mod members;
 mod placement;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 pub use admin::{Admin, backup_directory};
 pub use commands::{Answer, Operator};

@@ -21,7 +21,7 @@ use super::commands::{Answer, Operator};
 use crate::scenario::places::Place;
 use crate::scenario::{CommandKind, FaultKind, places};
 use crate::schedule::{FaultEvent, Placed};
-use crate::world::{AGAIN, lock};
+use crate::world::AGAIN;
 
 /// The number of the operator that makes the schedule's changes.
 const STEWARD: u64 = places::OPERATORS + 99;
@@ -43,7 +43,7 @@ impl Operators {
             return;
         }
         let (node, operator) = self.script_operator(STEWARD, DEADLINE_MS).await;
-        *lock(&self.steward) = Some(Steward { node, operator: operator.clone() });
+        *self.steward.lock() = Some(Steward { node, operator: operator.clone() });
         if cluster.shards != eraft_machine::ctrler::SHARDS_DEFAULT as u64 {
             self.create(&operator).await;
         }
@@ -128,7 +128,7 @@ impl Operators {
 
     /// Tells the controllers where the members of `group` are, as the commands do that change them.
     pub(crate) async fn relocate(self: &Arc<Self>, group: GroupId) {
-        let Some(Steward { node, operator }) = lock(&self.steward).clone() else { return };
+        let Some(Steward { node, operator }) = self.steward.lock().clone() else { return };
         loop {
             let (operators, operator) = (self.clone(), operator.clone());
             let told = node.spawn(async move { operators.update(&operator, group).await }).await;
@@ -147,7 +147,7 @@ impl Operators {
     }
 
     async fn change_by_steward(self: &Arc<Self>, command: CommandKind) -> Option<Answer> {
-        let Steward { node, operator } = lock(&self.steward).clone()?;
+        let Steward { node, operator } = self.steward.lock().clone()?;
         let operators = self.clone();
         node.spawn(async move { operators.command(&operator, &command).await }).await.ok()
     }

@@ -1,11 +1,10 @@
 //! The arrival times of an open-loop client, which starts its operations whether or not earlier ones have ended.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
-use eraft_env::random::Draws;
+use parking_lot::Mutex;
 
-use crate::world::lock;
+use eraft_env::random::Draws;
 
 /// A Poisson process. It outlives the client's process, so the operations that were due during a crash start late.
 pub(crate) struct Arrivals {
@@ -22,12 +21,12 @@ impl Arrivals {
     }
 
     pub fn have_begun(&self) -> bool {
-        lock(&self.last).is_some()
+        self.last.lock().is_some()
     }
 
     /// Returns the time of the next arrival. The first call starts the process at `start`.
     pub fn next(&self, start: Duration) -> Duration {
-        let mut last = lock(&self.last);
+        let mut last = self.last.lock();
         let (count, at) = last.get_or_insert((0, start));
         let bits = self.draws.draw("arrival", self.client, *count).bits() >> 11;
         // In (0, 1], so the logarithm is finite.

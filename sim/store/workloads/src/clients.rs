@@ -12,7 +12,7 @@ use super::gateway;
 use super::workload::{self, Progress, Work};
 use crate::Clients;
 use crate::scenario::places;
-use crate::world::{CLIENT_ATTEMPT_MS_MAX, lock};
+use crate::world::CLIENT_ATTEMPT_MS_MAX;
 
 /// What the scenario knows of a client.
 pub(crate) struct ClientState {
@@ -65,16 +65,16 @@ impl Clients {
             let clients = Arc::downgrade(self);
             let start = Start { number, clients, starts: Arc::default(), progress: progress.clone() };
             let node = self.world.client_node(number).init(move || start.clone().run()).build();
-            lock(&self.world.machines).push(node.id());
+            self.world.machines.lock().push(node.id());
             let state = ClientState { madsim_id: node.id(), is_up: true, owner: None, progress };
-            lock(&self.states).insert(number, state);
+            self.states.lock().insert(number, state);
         }
     }
 
     /// Resolves when all clients have done their work.
     pub async fn clients_are_done(&self) {
         let progresses: Vec<Arc<Progress>> =
-            lock(&self.states).values().map(|client| client.progress.clone()).collect();
+            self.states.lock().values().map(|client| client.progress.clone()).collect();
         for progress in progresses {
             progress.is_over().await;
         }
@@ -82,14 +82,14 @@ impl Clients {
 
     /// The progress of the workload's client with this number.
     pub(crate) fn progress_of(&self, number: u64) -> Option<Arc<Progress>> {
-        lock(&self.states).get(&number).map(|client| client.progress.clone())
+        self.states.lock().get(&number).map(|client| client.progress.clone())
     }
 
     /// Ends a client's process, which `owner` will start again. Returns false if it does not run.
     pub fn stop_client(&self, party: Party, owner: &str) -> bool {
         let Party::Client(number) = party else { return false };
         let madsim_id = {
-            let mut clients = lock(&self.states);
+            let mut clients = self.states.lock();
             let Some(client) = clients.get_mut(&number).filter(|client| client.is_up) else { return false };
             (client.is_up, client.owner) = (false, Some(owner.to_owned()));
             client.madsim_id
@@ -113,7 +113,7 @@ impl Clients {
 
     fn revive_clients(&self, chosen: impl Fn(&ClientState) -> bool) {
         let mut down = Vec::new();
-        for (number, client) in lock(&self.states).iter_mut() {
+        for (number, client) in self.states.lock().iter_mut() {
             if !client.is_up && chosen(client) {
                 (client.is_up, client.owner) = (true, None);
                 down.push((Party::Client(*number), client.madsim_id));

@@ -18,8 +18,10 @@ mod transactions;
 pub mod workload;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex};
+
+use parking_lot::Mutex;
 
 use eraft_sim_cluster::{net, world};
 use eraft_sim_oracles::observer;

@@ -1,8 +1,8 @@
 //! The client workload. Each client executes its part of the plan, phase by phase.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use eraft_client::history::Operation as Asked;
@@ -11,6 +11,7 @@ use eraft_env::link::Party;
 use eraft_sim_pure::diagnosis::{Statement, Violation};
 use eraft_sim_pure::statement;
 use madsim::time::TimeHandle;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::arrivals::Arrivals;
@@ -205,7 +206,7 @@ async fn worker(work: Arc<Work>) {
 }
 
 fn pop(queue: &Mutex<VecDeque<Operation>>) -> Option<Operation> {
-    queue.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
+    queue.lock().pop_front()
 }
 
 impl Work {

@@ -5,7 +5,7 @@ mod slow;
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use eraft_base::types::NodeId;
@@ -15,6 +15,7 @@ use eraft_storage::suite::{self, End, Harness};
 use eraft_storage::{StorageError, Store, Volume};
 use madsim::runtime::{Handle, NodeHandle, Runtime};
 use madsim::time::TimeHandle;
+use parking_lot::Mutex;
 
 const NODE: NodeId = NodeId(1);
 
@@ -370,7 +371,7 @@ fn life(seed: u64) -> Vec<String> {
             for i in 0..10 {
                 let outcome = store.write(put(&i.to_string(), &round.to_string())).await;
                 let at = TimeHandle::current().elapsed();
-                events.lock().expect("one thread").push(format!("{at:?} {outcome:?}"));
+                events.lock().push(format!("{at:?} {outcome:?}"));
             }
             let unfinished: Vec<_> = (0..3).map(|i| store.write(put(&format!("u{i}"), "x"))).collect();
             if round % 2 == 0 {
@@ -381,9 +382,9 @@ fn life(seed: u64) -> Vec<String> {
             restart(&node);
             drop(unfinished);
             let durable = disks.durable(NODE, "log");
-            events.lock().expect("one thread").push(format!("{durable:?} {:?}", disks.counters(NODE)));
+            events.lock().push(format!("{durable:?} {:?}", disks.counters(NODE)));
         }
-        std::mem::take(&mut *events.lock().expect("one thread"))
+        std::mem::take(&mut *events.lock())
     })
 }
 

@@ -2,16 +2,16 @@
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use eraft_base::mutants::Mutants;
 use eraft_env::random::{Draw, Draws};
 use eraft_sim::net::madsim_config;
-pub use eraft_sim_cluster::world::lock;
 use eraft_testbed_core::seeds::Seeds;
 use madsim::runtime::{Handle, NodeHandle, Runtime};
 use madsim::time::{Instant, sleep, timeout};
+use parking_lot::Mutex;
 
 use super::Checked;
 
@@ -35,7 +35,7 @@ impl Lab {
     /// Adds a machine.
     pub fn machine(&self, ip: impl Into<IpAddr>) -> NodeHandle {
         let machine = Handle::current().create_node().name("drill").ip(ip.into()).build();
-        lock(&self.machines).push(machine.id());
+        self.machines.lock().push(machine.id());
         machine
     }
 
@@ -77,7 +77,7 @@ pub fn run<F: Future<Output = Checked>>(
             let (lab, begun) = (Lab { seed, mutants, machines: Arc::default() }, Instant::now());
             let result = drill(lab.clone()).await.map(|()| (begun.elapsed(), madsim::rand::random()));
             // Killed tasks are dropped when they would run next, and their end wakes other tasks.
-            lock(&lab.machines).iter().for_each(|machine| Handle::current().kill(*machine));
+            lab.machines.lock().iter().for_each(|machine| Handle::current().kill(*machine));
             for _ in 0..3 {
                 sleep_ms(1).await;
             }

@@ -37,4 +37,4 @@ mod rig;
 mod runbooks;
 
 use assertions::{Checked, between, contains, ensure, in_case, mentions, near, same, within};
-use harness::{Choose, Lab, lock, ms, sleep_ms};
+use harness::{Choose, Lab, ms, sleep_ms};

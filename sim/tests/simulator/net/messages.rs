@@ -1,6 +1,6 @@
 //! What happens to single messages, and that a seed decides it.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use eraft_env::link::{Channel, Hook, Route};
@@ -8,6 +8,7 @@ use eraft_sim::net::{MessageEvent, Outcome, Partition, SimNet};
 use eraft_sim::timing::Spread;
 use futures_util::{StreamExt, future, stream};
 use madsim::time::sleep;
+use parking_lot::Mutex;
 
 use super::support::*;
 
@@ -221,7 +222,7 @@ fn chaos(seed: u64, extra: u32) -> Trace {
     run(seed, config, move |net| async move {
         let trace = Arc::new(Mutex::new(Trace::new()));
         let sink = trace.clone();
-        net.set_sink(Some(Box::new(move |event, _| sink.lock().expect("one thread").push(*event))));
+        net.set_sink(Some(Box::new(move |event, _| sink.lock().push(*event))));
         let (first, second) = (route(A, B, Channel::Peer), route(B, A, Channel::Client));
         let run_one = |route, count| {
             let net = net.clone();
@@ -246,7 +247,7 @@ fn chaos(seed: u64, extra: u32) -> Trace {
             assert_eq!(counters.sent + counters.duplicated, fates + net.in_flight() as u64);
         }
         future::join_all(tasks).await;
-        std::mem::take(&mut *trace.lock().expect("one thread"))
+        std::mem::take(&mut *trace.lock())
     })
 }
 

@@ -3,12 +3,13 @@
 mod report;
 mod workload;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use indicatif::{ProgressBar, ProgressStyle};
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -83,7 +84,7 @@ struct Run {
 impl Run {
     fn counts(&self) -> MutexGuard<'_, Counts> {
         // A panic leaves nothing half done under this lock, so the value can still be used.
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counts.lock()
     }
 
     fn is_over(&self) -> bool {

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use tokio::sync::oneshot;
 
@@ -30,7 +30,7 @@ pub(super) struct Resolved(Mutex<Vec<(Option<ShardId>, pb::TransactionId)>>);
 
 impl Resolved {
     fn lock(&self) -> MutexGuard<'_, Vec<(Option<ShardId>, pb::TransactionId)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,10 +1,10 @@
 //! Keeps the locks of a slow transaction alive, and gives them up if it is stuck.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::commit::locked;
 use super::{Error, Store, steps};
@@ -32,7 +32,7 @@ pub(super) struct Reachable(Mutex<BTreeSet<Option<ShardId>>>);
 
 impl Reachable {
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeSet<Option<ShardId>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

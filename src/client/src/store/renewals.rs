@@ -5,9 +5,10 @@
 //! one that took its renewal has failed, it sends the renewal itself.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::{Error, Store};
@@ -34,7 +35,7 @@ struct Queue {
 
 impl Renewals {
     fn queue<T>(&self, shard: Option<ShardId>, access: impl FnOnce(&mut Queue) -> T) -> T {
-        access(self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(shard).or_default())
+        access(self.0.lock().entry(shard).or_default())
     }
 }
 

@@ -4,7 +4,9 @@
 //! therefore cheaper than a full one. A sequential caller uses only one session per shard.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::context::Context;
 use crate::session::Session;
@@ -51,7 +53,7 @@ impl SessionPool {
     }
 
     fn lock(&self) -> MutexGuard<'_, Sessions> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

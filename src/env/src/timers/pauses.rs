@@ -5,8 +5,9 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Clock, Moment};
 
@@ -77,7 +78,7 @@ impl Clock {
     }
 
     fn detect_pause(&self) -> MutexGuard<'_, State> {
-        let mut state = self.detector.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.detector.0.lock();
         let now = self.now_with_suspensions();
         if state.watchers > 0 && now.since(state.last_reading) >= PAUSE_MIN {
             state.pauses.0 += 1;

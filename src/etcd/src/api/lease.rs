@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::kv::prepare_read;
 use super::wire::Requests;
 use crate::error::{Error, Result};
-use crate::member::{Member, lock};
+use crate::member::Member;
 use crate::mvcc::{layout, read};
 use crate::proto::internal::Lease;
 use crate::proto::internal::command::Operation;
@@ -65,7 +65,7 @@ async fn renew(member: Arc<Member>, id: Result<i64>) -> Result<pb::LeaseKeepAliv
 #[cfg(feature = "mutants")]
 async fn renew_locally(member: &Member, id: i64) -> Result<(crate::proto::internal::Meta, i64)> {
     let lease = member.inspect(move |view| read::lease(view, id)).await?.ok_or(Error::LeaseNotFound)?;
-    lock(&member.local.leases).set(id, Some(lease));
+    member.local.leases.lock().set(id, Some(lease));
     Ok((member.meta().await?, lease.ttl))
 }
 
@@ -80,7 +80,7 @@ pub async fn time_to_live(
         Ok((layout::meta(view)?.revision, read::lease(view, id)?, keys))
     });
     let (revision, lease, keys) = found.await?;
-    let left = |lease| lock(&member.local.leases).deadline(&lease).saturating_duration_since(Instant::now());
+    let left = |lease| member.local.leases.lock().deadline(&lease).saturating_duration_since(Instant::now());
     let (ttl, granted_ttl) = lease.map_or((-1, 0), |lease| (left(lease).as_secs() as i64, lease.ttl));
     Ok(pb::LeaseTimeToLiveResponse { header: member.header(revision), id, ttl, granted_ttl, keys })
 }

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tonic::Code;
 
 use super::{Api, ROUTES};
 use crate::error::Result;
-use crate::member::{Member, lock};
+use crate::member::Member;
 use eraft_node::replica::PeerTraffic;
 
 /// The node's metrics that also appear under etcd's names.
@@ -48,7 +49,7 @@ pub struct Counted {
 
 impl CallCounts {
     pub fn start(self: &Arc<Self>, is_timed: bool) -> Counted {
-        lock(&self.0).started += 1;
+        self.0.lock().started += 1;
         Counted { counts: self.clone(), started: is_timed.then(Instant::now), code: Code::Cancelled }
     }
 }
@@ -61,7 +62,7 @@ impl Counted {
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        let mut counts = lock(&self.counts.0);
+        let mut counts = self.counts.0.lock();
         *counts.by_code.entry(self.code.into()).or_default() += 1;
         let Some(started) = self.started else { return };
         let seconds = started.elapsed().as_secs_f64();
@@ -138,7 +139,7 @@ async fn add_member(page: &mut Page, member: &Member) {
     page.counter("etcd_server_leader_changes_seen_total", "Leaders that this member has seen.", leaders);
     page.gauge("etcd_server_proposals_committed_total", "The commit index.", status.commit);
     page.gauge("etcd_server_proposals_applied_total", "The applied index.", status.applied);
-    let pending = lock(&local.waiting).len();
+    let pending = local.waiting.lock().len();
     page.gauge("etcd_server_proposals_pending", "Writes that wait for their result.", pending);
     let failed = member.failed_writes.load(Relaxed);
     page.counter("etcd_server_proposals_failed_total", "Writes that got no result.", failed);
@@ -150,7 +151,7 @@ async fn add_member(page: &mut Page, member: &Member) {
     page.gauge("etcd_debugging_mvcc_current_revision", "The current revision.", meta.revision);
     page.gauge("etcd_debugging_mvcc_compact_revision", "The last compaction's revision.", meta.floor.max(0));
     page.gauge("process_max_fds", "The open file limit.", rlimit::Resource::NOFILE.get_soft().unwrap_or(0));
-    let (streams, watches) = lock(&local.watches).counts();
+    let (streams, watches) = local.watches.lock().counts();
     page.gauge("etcd_debugging_mvcc_watch_stream_total", "Open watch streams.", streams);
     page.gauge("etcd_debugging_mvcc_watcher_total", "Watches on those streams.", watches);
 }
@@ -179,7 +180,7 @@ fn labels_of(route: &str) -> String {
 }
 
 fn add_calls(page: &mut Page, api: &Api) {
-    let counts = api.calls.iter().map(|counts| lock(&counts.0).clone());
+    let counts = api.calls.iter().map(|counts| counts.0.lock().clone());
     let mut methods: Vec<_> = ROUTES.iter().map(|route| labels_of(route.name)).zip(counts).collect();
     page.family("grpc_server_started_total", "counter", "Calls by gRPC and through the JSON gateway.");
     for (labels, counts) in &methods {

@@ -10,7 +10,7 @@ use super::GRPC_OVERHEAD_BYTES;
 use super::kv::prepare_read;
 use super::wire::{Format, Outgoing, Requests};
 use crate::error::Result;
-use crate::member::{Member, Queued, Subscription, lock};
+use crate::member::{Member, Queued, Subscription};
 use crate::proto::pb;
 use crate::proto::pb::watch_request::RequestUnion;
 
@@ -44,7 +44,7 @@ pub fn watch(member: Arc<Member>, mut requests: Requests) -> impl Stream<Item = 
             let request = tokio::select! {
                 biased;
                 _ = progress.tick() => {
-                    lock(hub).notify_idle(stream.id);
+                    hub.lock().notify_idle(stream.id);
                     continue;
                 }
                 request = requests.next::<pb::WatchRequest>(), if has_requests => request,
@@ -57,8 +57,8 @@ pub fn watch(member: Arc<Member>, mut requests: Requests) -> impl Stream<Item = 
             };
             match request.request_union {
                 Some(RequestUnion::CreateRequest(create)) => stream.create(create).await?,
-                Some(RequestUnion::CancelRequest(cancel)) => lock(hub).cancel(stream.id, cancel.watch_id),
-                Some(RequestUnion::ProgressRequest(_)) => lock(hub).request_progress(stream.id),
+                Some(RequestUnion::CancelRequest(cancel)) => hub.lock().cancel(stream.id, cancel.watch_id),
+                Some(RequestUnion::ProgressRequest(_)) => hub.lock().request_progress(stream.id),
                 None => {}
             }
         }

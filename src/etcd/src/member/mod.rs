@@ -12,9 +12,10 @@ mod writes;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 
@@ -36,10 +37,6 @@ const LARGE_READS_MAX: usize = 2;
 
 /// The longest extension of a timeout while the cluster is slow but has a leader.
 const EXTENSION_MAX: Duration = Duration::from_secs(60);
-
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// An event that happens once.
 #[derive(Default)]

@@ -3,14 +3,15 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
+use super::budget;
 use super::leases::Timers;
 use super::watches::{Hub, LargeRevision};
-use super::{budget, lock};
 use crate::config::Tuning;
 use crate::error::Result;
 use crate::mvcc::{self, Applied, Reply};
@@ -88,7 +89,7 @@ impl Local {
     }
 
     pub fn leadership(&self) -> Leadership {
-        *lock(&self.leadership)
+        *self.leadership.lock()
     }
 
     /// Waits until `select` returns a value for the current leadership.
@@ -121,7 +122,7 @@ impl Local {
     /// Tells the proposer and the background tasks of an entry. Their next reads run in the event loop too, so they see its batch.
     fn announce(&self, applied: &mut Applied) {
         if let Some((id, lease)) = applied.lease {
-            lock(&self.leases).set(id, lease);
+            self.leases.lock().set(id, lease);
             self.work.lease.notify_one();
         }
         if applied.after.sweep.is_some() {
@@ -131,7 +132,7 @@ impl Local {
             self.work.note.notify_one();
         }
         if let Some((sequence, reply)) = applied.reply.take()
-            && let Some(proposer) = lock(&self.waiting).remove(&sequence)
+            && let Some(proposer) = self.waiting.lock().remove(&sequence)
         {
             let _ = proposer.send(reply);
         }
@@ -151,29 +152,29 @@ impl Observer for Local {
                     self.work.learner.notify_one();
                 }
                 let now = Leadership { term: raft.hard().term.0, leader: raft.leader() };
-                if std::mem::replace(&mut *lock(&self.leadership), now) != now {
+                if std::mem::replace(&mut *self.leadership.lock(), now) != now {
                     if now.leader.is_some() {
                         self.leader_changes.fetch_add(1, Relaxed);
-                        lock(&self.leases).restart_in(now.term);
+                        self.leases.lock().restart_in(now.term);
                     }
                     self.leadership_changed.notify_waiters();
                 }
             }
             Event::Applied { entry, .. } => {
-                if let Some((mut applied, events)) = lock(&self.large_entry).take() {
-                    lock(&self.watches).publish_large(events, &applied);
+                if let Some((mut applied, events)) = self.large_entry.lock().take() {
+                    self.watches.lock().publish_large(events, &applied);
                     self.announce(&mut applied);
                 }
                 self.set_applied(entry.index);
             }
             Event::Opened { applied, .. } | Event::SnapshotInstalled { applied, .. } => {
                 // The replica has waited for a large entry to end, and discarded its batch.
-                lock(&self.large_entry).take();
+                self.large_entry.lock().take();
                 self.work.note.notify_one();
                 self.replacements.fetch_add(1, Relaxed);
                 self.set_applied(applied.index);
-                lock(&self.watches).state_replaced();
-                *lock(&self.leases) = Timers::default();
+                self.watches.lock().state_replaced();
+                *self.leases.lock() = Timers::default();
             }
             _ => {}
         }
@@ -204,7 +205,7 @@ impl StateMachine for Machine {
         let events = LargeRevision::new(&self.0.watches, view, &applied);
         // Freeing these later would delay the event loop.
         applied.changes = Vec::new();
-        *lock(&self.0.large_entry) = Some((applied, events));
+        *self.0.large_entry.lock() = Some((applied, events));
         Ok((batch, ()))
     }
 
@@ -217,7 +218,7 @@ impl StateMachine for Machine {
         let local = &self.0;
         let attempt = budget::within(view, local.small_entry_bytes, |view| local.execute(view, at, entry));
         let Some(mut applied) = attempt.transpose()? else { return Ok(None) };
-        if !lock(&local.watches).publish_if_small(view, &applied) {
+        if !local.watches.lock().publish_if_small(view, &applied) {
             return Ok(None);
         }
         local.announce(&mut applied);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::{join_all, join3};
 use tokio::time::{Instant, sleep};
 
-use super::{Member, lock};
+use super::Member;
 use crate::config::{Retention, Url};
 use crate::error::{Error, Result};
 use crate::mvcc::{after_lost_writes, entry_after_recovery, layout, read};
@@ -169,19 +169,19 @@ impl Member {
             }
         };
         for leases in leases.chunks(EXPIRIES_PER_ROUND) {
-            let mut timers = lock(&self.local.leases);
+            let mut timers = self.local.leases.lock();
             leases.iter().for_each(|lease| timers.add(*lease));
         }
         loop {
-            if lock(&self.local.leases).is_empty() {
+            if self.local.leases.lock().is_empty() {
                 self.local.work.lease.notified().await;
             }
-            let expired = lock(&self.local.leases).expired(EXPIRIES_PER_ROUND);
+            let expired = self.local.leases.lock().expired(EXPIRIES_PER_ROUND);
             let results = join_all(expired.iter().map(|lease| self.attempt(Operation::Expire(*lease)))).await;
             for (lease, _) in
                 expired.iter().zip(&results).filter(|(_, result)| **result == Err(Error::LeaseNotFound))
             {
-                lock(&self.local.leases).forget(lease);
+                self.local.leases.lock().forget(lease);
             }
             if expired.is_empty() || results.iter().any(Result::is_err) {
                 sleep(TICK).await;

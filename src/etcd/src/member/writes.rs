@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::{mpsc, oneshot};
 
 use super::leader::Unanswered;
-use super::{Local, Member, lock};
+use super::{Local, Member};
 use crate::error::{Error, Result};
 use crate::mvcc::{self, Reply};
 use crate::proto::internal::change::Kind;
@@ -30,7 +30,7 @@ struct Waiting<'a>(&'a Local, u64);
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        lock(&self.0.waiting).remove(&self.1);
+        self.0.waiting.lock().remove(&self.1);
     }
 }
 
@@ -129,7 +129,7 @@ impl Member {
     }
 
     fn register(&self, sequence: u64) -> Result<(Waiting<'_>, oneshot::Receiver<Result<Reply>>)> {
-        let (mut waiting, (sender, reply)) = (lock(&self.local.waiting), oneshot::channel());
+        let (mut waiting, (sender, reply)) = (self.local.waiting.lock(), oneshot::channel());
         if waiting.len() >= WAITING_MAX {
             return Err(Error::TooManyRequests);
         }

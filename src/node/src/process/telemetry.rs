@@ -9,11 +9,12 @@ mod rejections;
 mod worker;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, mpsc as std_mpsc};
+use std::sync::{Arc, mpsc as std_mpsc};
 use std::time::Duration;
 
 use opentelemetry_otlp::{SpanExporter, WithExportConfig as _};
 use opentelemetry_sdk::trace::{IdGenerator as _, RandomIdGenerator};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 pub use endpoint::{Endpoint, EndpointError};
@@ -109,13 +110,13 @@ pub fn start(endpoint: &Endpoint, sample_ratio: f64) -> Result<(), StartError> {
     if !spans::install(Box::new(tracer)) {
         return Err(StartError::AlreadyStarted);
     }
-    *RUNNING.lock().unwrap_or_else(PoisonError::into_inner) = Some(Running { stop, status });
+    *RUNNING.lock() = Some(Running { stop, status });
     Ok(())
 }
 
 /// Exports the queued spans and stops the exporter. Blocks for at most two seconds. Does nothing if no exporter is running.
 pub fn finish() {
-    let running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let running = RUNNING.lock().take();
     let Some(Running { stop, status }) = running else { return };
     let _ = stop.send(());
     if matches!(status.recv_timeout(FLUSH_MAX), Err(std_mpsc::RecvTimeoutError::Timeout)) {

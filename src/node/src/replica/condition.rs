@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::round_trips::RoundTrips;
 use super::space::{Shortage, SpareSpace, margin};
@@ -81,7 +83,7 @@ pub(super) struct Condition {
 
 impl Condition {
     pub fn traffic(&self) -> MutexGuard<'_, BTreeMap<NodeId, PeerTraffic>> {
-        self.traffic.lock().unwrap_or_else(PoisonError::into_inner)
+        self.traffic.lock()
     }
 
     pub fn new(round_trips: RoundTrips) -> Self {
@@ -90,25 +92,25 @@ impl Condition {
 
     /// The condition to report to peers, or `None` if there is nothing to report.
     pub fn told(&self) -> Option<pb::Condition> {
-        let told = lock(&self.told);
+        let told = self.told.lock();
         (*told != pb::Condition::default()).then(|| told.clone())
     }
 
     /// Updates the condition that is reported to peers.
     pub fn tell(&self, change: impl FnOnce(&mut pb::Condition)) {
-        change(&mut lock(&self.told));
+        change(&mut self.told.lock());
     }
 
     pub fn full(&self) -> Option<Full> {
-        lock(&self.full).clone()
+        self.full.lock().clone()
     }
 
     pub fn set_full(&self, full: Option<Full>) {
-        *lock(&self.full) = full;
+        *self.full.lock() = full;
     }
 
     pub fn disk_reserve(&self) -> MutexGuard<'_, Option<u64>> {
-        lock(&self.disk_reserve)
+        self.disk_reserve.lock()
     }
 
     /// The free space that neither a snapshot nor the log may take. It exceeds the usual [`margin`] if a large write buffer needs that.
@@ -118,7 +120,7 @@ impl Condition {
 
     /// Changes the reasons why the node is low on disk space, and reports one of them to the peers.
     pub fn set_low_space(&self, change: impl FnOnce(&mut LowSpace)) {
-        let mut low = lock(&self.low_space);
+        let mut low = self.low_space.lock();
         change(&mut low);
         self.tell(|own| {
             own.no_room = low.measured.as_ref().or(low.reported.as_ref()).cloned().unwrap_or_default()
@@ -130,12 +132,12 @@ impl Condition {
     }
 
     pub fn gate(&self) -> impl std::ops::Deref<Target = HandoverGate> {
-        lock(&self.gate)
+        self.gate.lock()
     }
 
     /// Changes the gate, and reports to the peers whether this replica confirms them.
     pub fn update_gate<T>(&self, change: impl FnOnce(&mut HandoverGate) -> T) -> T {
-        let mut gate = lock(&self.gate);
+        let mut gate = self.gate.lock();
         let result = change(&mut gate);
         self.tell(|own| own.confirmed_config = gate.announcement().map(|config| config.0));
         result
@@ -147,22 +149,18 @@ impl Condition {
     }
 
     pub fn spare_space(&self) -> MutexGuard<'_, Option<SpareSpace>> {
-        lock(&self.spare_space)
+        self.spare_space.lock()
     }
 
     pub fn shortage(&self) -> MutexGuard<'_, Option<Shortage>> {
-        lock(&self.shortage)
+        self.shortage.lock()
     }
 
     pub fn concern(&self) -> String {
-        lock(&self.concern).clone()
+        self.concern.lock().clone()
     }
 
     pub fn set_concern(&self, concern: String) {
-        *lock(&self.concern) = concern;
+        *self.concern.lock() = concern;
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

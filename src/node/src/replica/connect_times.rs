@@ -5,8 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::options::{Options, ms};
 use eraft_env::link::{Party, Route};
@@ -28,7 +30,7 @@ pub(crate) struct ConnectTimes(Arc<Mutex<BTreeMap<Party, Link>>>);
 
 impl ConnectTimes {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Party, Link>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The time that is added to the timeouts of `route`.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -363,14 +363,12 @@ impl<M> Handle<M> {
     }
 
     pub(crate) fn set_registered(&self, is_registered: bool) {
-        *self.context.condition.is_registered.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(is_registered);
+        *self.context.condition.is_registered.lock() = Some(is_registered);
     }
 
     /// Whether this shard group may be a copy that was force-recovered beside the group that the controllers have recorded.
     pub(crate) fn may_be_a_copy(&self) -> bool {
-        let is_registered =
-            *self.context.condition.is_registered.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_registered = *self.context.condition.is_registered.lock();
         !is_registered.unwrap_or_else(|| self.identities().of_group().epoch == 0)
     }
 

@@ -5,8 +5,10 @@
 //! versions ignore probes. The samples go to the metrics, and to the driver's search for slow members.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::observe::{Measured, Observer};
 use eraft_base::types::NodeId;
@@ -41,7 +43,7 @@ impl RoundTrips {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Probes>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.peers.lock()
     }
 
     /// Returns the last sample of each peer that has a new one.

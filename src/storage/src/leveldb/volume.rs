@@ -14,10 +14,11 @@
 use std::any::Any;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use super::error::{from_io, from_leveldb};
@@ -252,7 +253,7 @@ impl Directory {
     }
 
     fn lock_open(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 
     fn open_store(self: &Arc<Self>, name: &str) -> Result<LevelDbStore, StorageError> {
@@ -297,7 +298,7 @@ impl Directory {
         if !path.try_exists().map_err(|error| from_io("looking for", &path, &error))? {
             return Ok(None);
         }
-        let mut deletions = self.deletions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut deletions = self.deletions.lock();
         // An earlier store of the same name may not be deleted yet.
         deletions.started += 1;
         let hidden = self.stores.join(format!(".{name}.{}.removed", deletions.started));

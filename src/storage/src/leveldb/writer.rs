@@ -5,9 +5,10 @@
 //! completed in queue order, and never completed before they are durable.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use super::committer::SharedCommitter;
@@ -54,7 +55,7 @@ struct Queue {
 impl Queue {
     fn lock(&self) -> MutexGuard<'_, Waiting> {
         // A panic leaves nothing half done under this lock, so the value can still be used.
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 
     /// Adds a job; gives it back if the queue is closed.
@@ -64,8 +65,8 @@ impl Queue {
             let full = waiting.jobs.len() >= QUEUE_BATCHES_MAX || bytes > QUEUE_BYTES_MAX;
             !waiting.closed && !waiting.jobs.is_empty() && full
         };
-        let mut waiting =
-            self.drained.wait_while(self.lock(), is_full).unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.lock();
+        self.drained.wait_while(&mut waiting, is_full);
         if waiting.closed {
             return Err(job);
         }
@@ -78,8 +79,8 @@ impl Queue {
     /// Takes the next group in order, and waits for one if needed. Returns `None` if the queue is closed and empty.
     fn next_group(&self) -> Option<Vec<Job>> {
         let is_idle = |waiting: &mut Waiting| waiting.jobs.is_empty() && !waiting.closed;
-        let mut waiting =
-            self.filled.wait_while(self.lock(), is_idle).unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.lock();
+        self.filled.wait_while(&mut waiting, is_idle);
         let (mut group, mut bytes) = (Vec::new(), 0);
         while let Some(next) = waiting.jobs.front()
             && (group.is_empty() || bytes + next.bytes <= GROUP_BYTES_MAX)

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use eraft_env::BoxFuture;
@@ -13,11 +13,11 @@ use eraft_env::buggify::Point;
 use eraft_env::link::Party;
 use eraft_env::random::Draw;
 use madsim::time::TimeHandle;
+use parking_lot::Mutex;
 
 use crate::observer::{Overtaker, Watcher};
 use crate::scenario::places;
 use crate::schedule::Configuration;
-use crate::world::lock;
 
 const WINDOW_MS: u64 = 250;
 /// A parked task stalls its client or its shard, so a longer wait would leave too little of a dense run.
@@ -41,7 +41,7 @@ impl Parking {
     /// Returns the windows that have begun since `party` last passed `point`.
     pub fn windows_since_pass(&self, party: Party, point: Point) -> RangeInclusive<u64> {
         let window = u64::try_from(self.time.elapsed().as_millis()).unwrap_or(u64::MAX) / WINDOW_MS;
-        let previous = lock(&self.windows).insert((point, party), window);
+        let previous = self.windows.lock().insert((point, party), window);
         previous.map_or(0, |previous| previous + 1)..=window
     }
 

@@ -9,7 +9,7 @@
 //! Random choices are keyed by operation number, so a fault never changes those of other operations.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use eraft_env::random::Draws;
 use eraft_machine::view::Batch;
 use eraft_storage::StorageError;
 use madsim::time::TimeHandle;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::DiskConfig;
 use super::capacity::Capacity;
@@ -223,17 +224,17 @@ impl Device {
 
     /// The device, brought up to the present.
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         self.advance(&mut state);
         state
     }
 
     pub(super) fn writes_so_far(&self) -> u64 {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).counters.writes
+        self.state.lock().counters.writes
     }
 
     pub(super) fn has_capacity(&self) -> bool {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).capacity.bytes.is_some()
+        self.state.lock().capacity.bytes.is_some()
     }
 
     /// Puts `work` at the end of the queue.
@@ -447,7 +448,7 @@ impl State {
 }
 
 pub(super) fn set_outcome(slot: &Mutex<Slot>, outcome: Result<(), StorageError>) {
-    let mut slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut slot = slot.lock();
     slot.outcome = Some(outcome);
     if let Some(waker) = slot.waker.take() {
         waker.wake();

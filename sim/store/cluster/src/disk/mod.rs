@@ -24,7 +24,7 @@ mod trouble;
 mod volume;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -34,6 +34,7 @@ use madsim::plugin::{self, Simulator};
 use madsim::rand::GlobalRng;
 use madsim::runtime::Runtime;
 use madsim::time::TimeHandle;
+use parking_lot::{Mutex, MutexGuard};
 
 pub use copy::DirectoryCopy;
 pub use fault::{DiskCounters, Failure};
@@ -128,18 +129,17 @@ impl DiskSim {
     /// Sets the random seed and the device properties. Call this before opening the first volume.
     pub fn configure(&self, seed: u64, config: DiskConfig) {
         assert!(self.devices().is_empty(), "the disks are configured before they are used");
-        *self.settings.lock().unwrap_or_else(PoisonError::into_inner) =
-            Settings { seed, config, ..Settings::default() };
+        *self.settings.lock() = Settings { seed, config, ..Settings::default() };
     }
 
     /// Gives one disk its own performance. Call this after [`Self::configure`], and before the disk is used.
     pub(crate) fn configure_node(&self, node: NodeId, config: DiskConfig) {
-        self.settings.lock().unwrap_or_else(PoisonError::into_inner).own_configs.insert(node, config);
+        self.settings.lock().own_configs.insert(node, config);
     }
 
     /// Shows failed operations on `stage`. Call this after [`Self::configure`].
     pub(crate) fn log_to(&self, stage: Option<Stage>) {
-        self.settings.lock().unwrap_or_else(PoisonError::into_inner).stage = stage;
+        self.settings.lock().stage = stage;
     }
 
     /// Returns the volume of member `node`. Call this inside the init future of its madsim node; the volume
@@ -320,7 +320,7 @@ impl DiskSim {
     fn device(&self, node: NodeId) -> Arc<Device> {
         let mut devices = self.devices();
         let device = devices.entry(node).or_insert_with(|| {
-            let settings = self.settings.lock().unwrap_or_else(PoisonError::into_inner);
+            let settings = self.settings.lock();
             Arc::new(Device::new(
                 node,
                 settings.seed,
@@ -333,6 +333,6 @@ impl DiskSim {
     }
 
     fn devices(&self) -> MutexGuard<'_, BTreeMap<NodeId, Arc<Device>>> {
-        self.devices.lock().unwrap_or_else(PoisonError::into_inner)
+        self.devices.lock()
     }
 }

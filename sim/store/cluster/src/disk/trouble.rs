@@ -1,6 +1,6 @@
 //! Applies crashes, stalls and slowness to a device, and heals it.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
@@ -149,7 +149,7 @@ impl State {
     /// Wakes the tasks that wait for operations, because the operations complete at another time than before.
     fn wake_waiters(&self) {
         for operation in &self.queue {
-            let slot = operation.slot.lock().unwrap_or_else(PoisonError::into_inner);
+            let slot = operation.slot.lock();
             slot.waker.iter().for_each(Waker::wake_by_ref);
         }
     }

@@ -5,8 +5,10 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
 use eraft_storage::names::{check_file_name, check_store_name};
@@ -257,7 +259,7 @@ struct Pending {
 
 impl Pending {
     fn slot(&self) -> MutexGuard<'_, Slot> {
-        self.slot.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slot.lock()
     }
 }
 

@@ -48,13 +48,14 @@ mod wires;
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Poll;
 
 use eraft_base::types::NodeId;
 use eraft_env::link::{Frames, Hook, Link, Party, Route};
 use eraft_storage::BoxFuture;
 use madsim::time::{TimeHandle, sleep};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 pub use crate::partition::{Parties, Partition};
@@ -85,7 +86,7 @@ struct Shared {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -10,7 +10,7 @@ use eraft_env::link::Party;
 use eraft_env::timers::Clock;
 use madsim::runtime::NodeHandle;
 
-use super::{World, lock};
+use super::World;
 use crate::scenario::places::{self, Place};
 
 /// One attempt at one node takes at most this, and at most a third of the operation's deadline.
@@ -23,7 +23,7 @@ impl World {
         self.balancer.get_or_init(|| {
             let ip = IpAddr::V4(Ipv4Addr::new(10, 255, 0, 1));
             let machine = self.handle.create_node().name("load balancer").ip(ip).build();
-            lock(&self.machines).push(machine.id());
+            self.machines.lock().push(machine.id());
             machine
         })
     }
@@ -43,7 +43,7 @@ impl World {
     /// Creates a machine for a client that is not started automatically.
     pub fn client_machine(&self, number: u64) -> madsim::runtime::NodeHandle {
         let node = self.client_node(number).build();
-        lock(&self.machines).push(node.id());
+        self.machines.lock().push(node.id());
         node
     }
 

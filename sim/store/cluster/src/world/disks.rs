@@ -4,7 +4,7 @@ use eraft_base::types::NodeId;
 use eraft_sim_pure::assumptions::Quorums;
 use eraft_sim_pure::exemptions::Exemption;
 
-use super::{End, Phase, World, lock};
+use super::{End, Phase, World};
 use crate::scenario::FaultKind;
 use crate::scenario::places::Place;
 
@@ -24,7 +24,7 @@ impl World {
             first if first < group.len() => first.min(3),
             all => all,
         };
-        let rotten = lock(&self.rotten);
+        let rotten = self.rotten.lock();
         let is_lost = |node| node == id || rotten.contains(&node);
         let is_tolerated =
             Quorums::with_knob(self.mutants.knob()).tolerate_loss_among(&group, fewest_voters, is_lost);
@@ -75,7 +75,7 @@ impl World {
         if replaced {
             self.disk.replace(id);
             self.watcher.disk_is_new(id);
-            lock(&self.rotten).insert(id);
+            self.rotten.lock().insert(id);
         }
         replaced
     }

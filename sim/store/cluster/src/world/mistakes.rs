@@ -23,7 +23,7 @@ use futures_util::StreamExt as _;
 
 use super::outsiders::{Outsider, OutsiderNet, OutsiderObserver};
 use super::recovery::RECOVERED_NAME;
-use super::{End, World, lock};
+use super::{End, World};
 use crate::disk::DirectoryCopy;
 use crate::net::SimNet;
 use crate::observer::Watcher;
@@ -61,14 +61,14 @@ pub(super) struct OtherHistory {
 
 impl World {
     pub(crate) fn mistake_of(&self, id: NodeId) -> Option<Mistake> {
-        lock(&self.nodes).get(&id).and_then(|node| node.mistake)
+        self.nodes.lock().get(&id).and_then(|node| node.mistake)
     }
 
     pub(crate) fn set_mistake(&self, id: NodeId, mistake: Option<Mistake>) {
         if self.is_astray(id) {
-            lock(&self.other_history).nodes.insert(id, self.time.elapsed());
+            self.other_history.lock().nodes.insert(id, self.time.elapsed());
         }
-        if let Some(node) = lock(&self.nodes).get_mut(&id) {
+        if let Some(node) = self.nodes.lock().get_mut(&id) {
             node.mistake = mistake;
             node.has_missed_its_disk |= mistake == Some(Mistake::NoMount);
         }
@@ -86,24 +86,24 @@ impl World {
 
     /// Notes that some group is recovered or loses its disks.
     pub fn note_other_history(&self) {
-        lock(&self.other_history).lost_at = Some(self.time.elapsed());
+        self.other_history.lock().lost_at = Some(self.time.elapsed());
     }
 
     /// Notes that the group at `place` is recovered or loses its disks.
     pub fn note_lost_history(&self, place: Place) {
         self.note_other_history();
         let nodes = self.nodes_of(place).into_iter().map(|id| (id, self.time.elapsed()));
-        lock(&self.other_history).nodes.extend(nodes);
+        self.other_history.lock().nodes.extend(nodes);
     }
 
     /// Whether a group has been recovered or has lost its disks since `begun`.
     pub fn has_lost_history(&self, begun: Duration) -> bool {
-        lock(&self.other_history).lost_at >= Some(begun)
+        self.other_history.lock().lost_at >= Some(begun)
     }
 
     /// Whether `id` may have answered from a foreign or a lost history since `begun`.
     pub fn ran_other_history(&self, id: NodeId, begun: Duration) -> bool {
-        self.is_astray(id) || lock(&self.other_history).nodes.get(&id) >= Some(&begun)
+        self.is_astray(id) || self.other_history.lock().nodes.get(&id) >= Some(&begun)
     }
 
     /// Like [`Self::ran_other_history`], for any node.
@@ -122,7 +122,7 @@ impl World {
 
     /// Whether `id` has started without its disk, and a leader has then proposed the empty directory in its place.
     pub fn may_have_retired_disk(&self, id: NodeId) -> bool {
-        let has_missed_its_disk = lock(&self.nodes).get(&id).is_some_and(|node| node.has_missed_its_disk);
+        let has_missed_its_disk = self.nodes.lock().get(&id).is_some_and(|node| node.has_missed_its_disk);
         Exemption::RetiredDisk.applies(has_missed_its_disk && self.watcher.was_replaced(id))
     }
 
@@ -145,7 +145,7 @@ impl World {
         }
         if mistake == Mistake::NoMount {
             self.watcher.disk_is_new(id);
-            lock(&self.rotten).insert(id);
+            self.rotten.lock().insert(id);
         }
         self.set_mistake(id, Some(mistake));
         self.start(id)

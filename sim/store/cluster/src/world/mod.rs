@@ -22,7 +22,7 @@ mod wakeups;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use eraft_base::mutants::{MutantId, Mutants};
@@ -35,6 +35,7 @@ use eraft_sim_pure::diagnosis::{Statement, Violation};
 use eraft_sim_pure::outcome::Traffic;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::time::TimeHandle;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use crate::buggify::Points;
@@ -183,7 +184,7 @@ impl World {
 
     /// Counts a fault of this kind if it had an effect.
     pub fn count(&self, kind: FaultKind, is_delivered: bool) {
-        *lock(&self.delivered).entry(kind).or_default() += u64::from(is_delivered);
+        *self.delivered.lock().entry(kind).or_default() += u64::from(is_delivered);
     }
 
     /// Records, in the trace and in the outcome, that `fault` hits `parties` now.
@@ -191,7 +192,7 @@ impl World {
         self.watcher.note("world", fault.kind().id(), &format!("{} hits {}", fault.id, parties.join("+")));
         self.watcher.measure_fault();
         let at_ms = u64::try_from(self.time.elapsed().as_millis()).unwrap_or(u64::MAX);
-        lock(&self.hits).push(Hit { fault: fault.id.clone(), at_ms, parties });
+        self.hits.lock().push(Hit { fault: fault.id.clone(), at_ms, parties });
     }
 
     /// Counts one check by `oracle`, and reports its `violation` if there is one.
@@ -226,7 +227,7 @@ impl World {
 
     /// Whether a fault of a `wanted` kind has started.
     pub fn has_hit(&self, wanted: impl Fn(FaultKind) -> bool) -> bool {
-        let hits = lock(&self.hits);
+        let hits = self.hits.lock();
         self.plan
             .faults
             .iter()
@@ -240,7 +241,7 @@ impl World {
 
     /// Adds to the number of checks that `oracle` has made.
     pub fn judged(&self, oracle: &'static str, count: u64) {
-        *lock(&self.judged).entry(oracle).or_default() += count;
+        *self.judged.lock().entry(oracle).or_default() += count;
     }
 
     /// The groups, each with its nodes.
@@ -281,7 +282,7 @@ impl World {
     /// otherwise outlive the runtime, with everything that it holds. Events during this are no part of the run.
     pub async fn close(&self) {
         self.watcher.close();
-        let machines = std::mem::take(&mut *lock(&self.machines));
+        let machines = std::mem::take(&mut *self.machines.lock());
         for id in machines.into_iter().chain([self.crew.id()]) {
             nodes::kill_frozen(&self.handle, id);
         }
@@ -458,9 +459,4 @@ fn explained(stage: Stage) -> net::Sink {
             &text,
         );
     })
-}
-
-/// Locks a mutex, also after a panic.
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -34,7 +34,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use super::mistakes::Mistake;
 use super::outsiders::Outsider;
 use super::recovery::RECOVERED_NAME;
-use super::{World, latencies, lock};
+use super::{World, latencies};
 use crate::disk::{DiskCounters, DiskSim};
 use crate::observer::logs::with_node_log;
 use crate::observer::wording;
@@ -160,7 +160,7 @@ impl World {
 
     /// Whether the node was ever started.
     pub fn has_begun(&self, id: NodeId) -> bool {
-        lock(&self.nodes).contains_key(&id)
+        self.nodes.lock().contains_key(&id)
     }
 
     /// Starts a node for the first time.
@@ -183,7 +183,7 @@ impl World {
         };
         let builder = self.handle.create_node().name(places::name(id)).ip(address.ip());
         let node = builder.init(move || start.clone().run()).build();
-        lock(&self.machines).push(node.id());
+        self.machines.lock().push(node.id());
         let state = NodeState {
             killing: None,
             power_loss: Arc::default(),
@@ -199,7 +199,7 @@ impl World {
             clock,
             mistake: None,
         };
-        lock(&self.nodes).insert(id, state);
+        self.nodes.lock().insert(id, state);
     }
 
     fn node_options(&self, place: Place, id: NodeId, nodes: &BTreeMap<NodeId, SocketAddr>) -> NodeOptions {
@@ -291,23 +291,23 @@ impl World {
 
     /// The clock of a node that was started.
     pub fn clock_of(&self, id: NodeId) -> Option<Clock> {
-        lock(&self.nodes).get(&id).map(|node| node.clock.clone())
+        self.nodes.lock().get(&id).map(|node| node.clock.clone())
     }
 
     /// Whether the node's process runs.
     pub fn is_up(&self, id: NodeId) -> bool {
-        lock(&self.nodes).get(&id).is_some_and(|node| node.is_up)
+        self.nodes.lock().get(&id).is_some_and(|node| node.is_up)
     }
 
     /// The nodes that are down, each with the number of its starts.
     pub fn stopped_nodes(&self) -> BTreeSet<(NodeId, u64)> {
-        let nodes = lock(&self.nodes);
+        let nodes = self.nodes.lock();
         let stopped = nodes.iter().filter(|(_, node)| !node.is_up);
         stopped.map(|(id, node)| (*id, node.incarnation.load(Ordering::Relaxed))).collect()
     }
 
     pub fn reached(&self, id: NodeId) -> Option<Reached> {
-        let mut nodes = lock(&self.nodes);
+        let mut nodes = self.nodes.lock();
         let reach = &mut nodes.get_mut(&id)?.reach;
         if let Reach::Opening(is_open) = reach
             && let Some(reached) = is_open()
@@ -331,7 +331,7 @@ impl World {
     /// Awaits a direct call of a node's replica, or returns `None` once the node loses power. Its tasks are then frozen, so the call
     /// would not even fail.
     pub async fn while_powered<T>(&self, id: NodeId, call: impl Future<Output = T>) -> Option<T> {
-        let power_loss = lock(&self.nodes).get(&id)?.power_loss.clone();
+        let power_loss = self.nodes.lock().get(&id)?.power_loss.clone();
         let (call, lost) = (pin!(call), pin!(power_loss.notified()));
         match select(call, lost).await {
             Either::Left((result, _)) => Some(result),
@@ -390,14 +390,14 @@ impl World {
     ) -> Option<oneshot::Sender<Handle<M>>> {
         let (ready, mut is_ready) = oneshot::channel();
         let is_open = move || is_ready.try_recv().ok().map(reached);
-        lock(&self.nodes).get_mut(&id)?.reach = Reach::Opening(Box::new(is_open));
+        self.nodes.lock().get_mut(&id)?.reach = Reach::Opening(Box::new(is_open));
         Some(ready)
     }
 
     /// Ends a node, which `owner` will start again. Returns false if it does not run.
     pub fn stop(&self, id: NodeId, end: End, owner: Option<&str>) -> bool {
         let (madsim_id, power_loss) = {
-            let mut nodes = lock(&self.nodes);
+            let mut nodes = self.nodes.lock();
             let Some(node) = nodes.get_mut(&id).filter(|node| node.is_up) else { return false };
             node.is_up = false;
             node.low_since = None;
@@ -448,13 +448,13 @@ impl World {
             madsim::time::sleep(reset).await;
             kill_frozen(&handle, madsim_id);
         });
-        lock(&self.nodes).entry(id).and_modify(|node| node.killing = Some(killing));
+        self.nodes.lock().entry(id).and_modify(|node| node.killing = Some(killing));
     }
 
     /// Starts a node. Returns false if it is not down.
     pub fn start(&self, id: NodeId) -> bool {
         let (madsim_id, killing) = {
-            let mut nodes = lock(&self.nodes);
+            let mut nodes = self.nodes.lock();
             let Some(node) = nodes.get_mut(&id).filter(|node| !node.is_up && !node.is_retired) else {
                 return false;
             };
@@ -475,7 +475,9 @@ impl World {
 
     /// Starts the nodes that `owner` has ended, except those that run again already.
     pub fn start_owned(&self, owner: &str) {
-        let owned: Vec<NodeId> = lock(&self.nodes)
+        let owned: Vec<NodeId> = self
+            .nodes
+            .lock()
             .iter()
             .filter(|(_, node)| node.owner.as_deref() == Some(owner))
             .map(|(id, _)| *id)
@@ -492,14 +494,14 @@ impl World {
 
     /// Leaves the node as it is for the rest of the run.
     pub fn retire(&self, id: NodeId) {
-        if let Some(node) = lock(&self.nodes).get_mut(&id) {
+        if let Some(node) = self.nodes.lock().get_mut(&id) {
             node.is_retired = true;
         }
     }
 
     /// Lets a retired node be started again.
     pub fn reinstate(&self, id: NodeId) {
-        if let Some(node) = lock(&self.nodes).get_mut(&id) {
+        if let Some(node) = self.nodes.lock().get_mut(&id) {
             node.is_retired = false;
         }
     }
@@ -511,7 +513,7 @@ impl World {
             let (world, node) = (self.clone(), exit.node);
             self.spawn(async move {
                 madsim::time::sleep(RESTART_AFTER).await;
-                if lock(&world.nodes).get(&node).is_some_and(|node| node.owner.is_none()) {
+                if world.nodes.lock().get(&node).is_some_and(|node| node.owner.is_none()) {
                     world.start(node);
                 }
             });
@@ -520,7 +522,7 @@ impl World {
 
     fn exited(&self, exit: &Exit) {
         let met = {
-            let nodes = lock(&self.nodes);
+            let nodes = self.nodes.lock();
             let node = &nodes[&exit.node];
             if !node.is_up || node.incarnation.load(Ordering::Relaxed) != exit.incarnation {
                 return;
@@ -570,7 +572,7 @@ impl Start {
         let id = self.options.identity.id;
         let incarnation = self.incarnation.fetch_add(1, Ordering::Relaxed) + 1;
         let (link, watcher) = (world.link_of(id), world.observer_of(id));
-        let has_lost_data = lock(&world.rotten).contains(&id) && !world.is_astray(id);
+        let has_lost_data = world.rotten.lock().contains(&id) && !world.is_astray(id);
         if has_lost_data && world.is_sole_founder(id) && !world.is_member(id) {
             world.await_group_of_founder().await;
         }

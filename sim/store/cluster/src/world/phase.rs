@@ -1,11 +1,9 @@
 //! The phases of a run.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
-
-use super::lock;
 
 /// After the faults, the pause before a client repeats an operation that was not acknowledged.
 pub const AGAIN: Duration = Duration::from_millis(20);
@@ -36,12 +34,12 @@ impl Default for Phases {
 impl Phases {
     /// The present phase.
     pub fn now(&self) -> Phase {
-        *lock(&self.now)
+        *self.now.lock()
     }
 
     /// Begins `phase`.
     pub fn enter(&self, phase: Phase) {
-        *lock(&self.now) = phase;
+        *self.now.lock() = phase;
         self.changed.notify_waiters();
     }
 

@@ -19,7 +19,7 @@ use madsim::time::sleep;
 use prost::Message;
 
 use super::outsiders::Outsider;
-use super::{End, World, lock};
+use super::{End, World};
 use crate::outcome::Hit;
 use crate::scenario::FaultKind;
 use crate::scenario::oracles::{FENCING_FOREIGN, FENCING_SUPERSEDED};
@@ -74,18 +74,18 @@ enum Hidden {
 
 impl World {
     fn recovery(&self) -> Option<Recovery> {
-        lock(&self.recovery).clone()
+        self.recovery.lock().clone()
     }
 
     fn change_recovery(&self, change: impl FnOnce(&mut Recovery)) {
-        if let Some(recovery) = &mut *lock(&self.recovery) {
+        if let Some(recovery) = &mut *self.recovery.lock() {
             change(recovery);
         }
     }
 
     /// Whether the group at `place` has been recovered.
     pub fn is_recovered(&self, place: Place) -> bool {
-        lock(&self.recovery).as_ref().is_some_and(|recovery| Place::of(recovery.survivor) == place)
+        self.recovery.lock().as_ref().is_some_and(|recovery| Place::of(recovery.survivor) == place)
     }
 
     /// Whether `id` runs as the only member of a recovered group.
@@ -161,7 +161,7 @@ impl World {
         };
         self.recovery().is_none()
             && members.len() > 1
-            && members.iter().all(|id| self.is_member(*id) && !lock(&self.rotten).contains(id))
+            && members.iter().all(|id| self.is_member(*id) && !self.rotten.lock().contains(id))
             && self.node_ids().into_iter().all(is_identified)
     }
 
@@ -227,8 +227,8 @@ impl World {
             self.watcher.note(name, OPERATOR_ACTION, "is force-recovered as the only member of its group");
         }
         let at_ms = u64::try_from(self.time.elapsed().as_millis()).unwrap_or(u64::MAX);
-        lock(&self.hits).push(Hit { fault: places::SURVIVORS.to_owned(), at_ms, parties });
-        *lock(&self.recovery) = Some(Recovery {
+        self.hits.lock().push(Hit { fault: places::SURVIVORS.to_owned(), at_ms, parties });
+        *self.recovery.lock() = Some(Recovery {
             survivor,
             rival,
             pending,

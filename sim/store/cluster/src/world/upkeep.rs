@@ -6,8 +6,8 @@ use eraft_base::types::{Index, NodeId};
 use eraft_env::timers::Moment;
 use eraft_node::replica::Decision;
 
+use super::World;
 use super::nodes::Reached;
-use super::{World, lock};
 use crate::scenario::places;
 
 impl World {
@@ -21,7 +21,7 @@ impl World {
             None => return false,
         }
         self.watcher.disk_is_low(id, is_short);
-        if let Some(node) = lock(&self.nodes).get_mut(&id) {
+        if let Some(node) = self.nodes.lock().get_mut(&id) {
             node.low_since = is_short.then(|| node.low_since.unwrap_or(self.time.elapsed()));
         }
         true
@@ -39,7 +39,7 @@ impl World {
 
     /// Whether node `id` has been low on disk space from `since` until now.
     pub fn has_been_low(&self, id: NodeId, since: Duration) -> bool {
-        lock(&self.nodes).get(&id).and_then(|node| node.low_since).is_some_and(|low| low <= since)
+        self.nodes.lock().get(&id).and_then(|node| node.low_since).is_some_and(|low| low <= since)
     }
 
     /// Asks `leader`, of a group that stands alone, to compare the replicas' states. Returns the index of the mark.
@@ -64,7 +64,7 @@ impl World {
                 &places::name(id),
                 format_args!("has a bit flipped on its disk, in the value of {name:?}"),
             );
-            lock(&self.rotten).insert(id);
+            self.rotten.lock().insert(id);
             self.watcher.state_is_bad(id);
         }
         is_turned

@@ -8,12 +8,12 @@
 //! Both conditions are checked only after the fault phase, during which a node or client may be paused.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use eraft_sim_pure::diagnosis::{Key, Statement};
 use eraft_sim_pure::statement;
+use parking_lot::Mutex;
 
 use super::{Phase, World};
 use crate::observer::wording;
@@ -63,7 +63,7 @@ pub struct Entry<'a> {
 
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
-        let mut table = self.table.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.table.0.lock();
         table.ended += u64::from(table.open.remove(&self.number).is_some());
     }
 }
@@ -76,7 +76,7 @@ impl Outstanding {
 
     /// Like [`Self::begin`], for an operation that may have a key.
     pub fn begin_on(&self, client: u64, what: String, key: Option<Bytes>, due: Duration) -> Entry<'_> {
-        let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.0.lock();
         table.next += 1;
         let number = table.next;
         table.open.insert(number, Open { client, what, key, due });
@@ -85,27 +85,27 @@ impl Outstanding {
 
     /// Forgets the operations of `client`, because its process has exited.
     pub fn forget(&self, client: u64) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).open.retain(|_, open| open.client != client);
+        self.0.lock().open.retain(|_, open| open.client != client);
     }
 
     /// Whether `client` has an operation in flight.
     pub fn has(&self, client: u64) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).open.values().any(|open| open.client == client)
+        self.0.lock().open.values().any(|open| open.client == client)
     }
 
     /// The number of operations that have ended.
     pub fn ended(&self) -> u64 {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).ended
+        self.0.lock().ended
     }
 
     /// Describes the oldest operation in flight.
     fn oldest(&self) -> Option<Statement> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).open.values().next().map(Open::waiting)
+        self.0.lock().open.values().next().map(Open::waiting)
     }
 
     /// Describes an operation that should have ended by `now`, if there is one.
     fn late(&self, now: Duration) -> Option<Statement> {
-        let table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let table = self.0.lock();
         let late = table.open.values().find(|open| now > open.due + LATE)?;
         let after_ms = (now - late.due).as_millis();
         Some(statement!(

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use eraft_base::types::{ConfigNum, GroupId, NodeId};
@@ -26,12 +26,13 @@ use eraft_sim_pure::statement;
 use futures_util::StreamExt as _;
 use madsim::task::JoinHandle;
 use madsim::time::{Instant, sleep, sleep_until};
+use parking_lot::Mutex;
 
 use super::{Admin, Order, ensure, while_operator};
 use crate::scenario::FaultKind::{OpsAutoscale, OpsDataLost, OpsJoin, OpsLeave, OpsRecover, OpsRollback};
 use crate::scenario::oracles::ADMIN_AUTOSCALE;
 use crate::scenario::places::{self, Place};
-use crate::world::{End, lock};
+use crate::world::End;
 
 const SCALERS: u64 = 2;
 const GROUP_REQUESTS: u64 = 30;
@@ -70,10 +71,10 @@ impl Admin {
             return false;
         }
         match order.draw.below(2 * SCALERS + 1) / 2 {
-            SCALERS if !lock(&self.autoscaling).scalers.is_empty() => self.start_rebalancer(),
+            SCALERS if !self.autoscaling.lock().scalers.is_empty() => self.start_rebalancer(),
             number => self.start_scaler(number % SCALERS),
         }
-        if lock(&self.autoscaling).load.is_none() {
+        if self.autoscaling.lock().load.is_none() {
             let (mut is_high, groups) = (false, self.world.plan.configuration.cluster.groups as f64);
             self.start_load(move || {
                 is_high = !is_high;
@@ -87,10 +88,10 @@ impl Admin {
     /// Checks that the scalers leave no needed group stopped once the faults have ended. Only then starts the other groups.
     pub async fn finish_autoscaling(self: &Arc<Self>) {
         let check = || {
-            let stopped = lock(&self.autoscaling).stopped.clone();
+            let stopped = self.autoscaling.lock().stopped.clone();
             stopped.into_iter().try_for_each(|group| self.check_unneeded(group))
         };
-        if !lock(&self.autoscaling).scalers.is_empty() {
+        if !self.autoscaling.lock().scalers.is_empty() {
             self.eventually(STARTS_WITHIN, || check().is_ok()).await;
             self.verify_scaling(
                 check().err().map(|why| {
@@ -108,7 +109,7 @@ impl Admin {
 
     /// Ends the scalers and their load, and starts the stopped groups, which the checks of the run need.
     fn pause_autoscaling(&self) {
-        let mut state = lock(&self.autoscaling);
+        let mut state = self.autoscaling.lock();
         state.is_paused = true;
         std::mem::take(&mut state.scalers)
             .into_values()
@@ -199,7 +200,7 @@ impl Admin {
     }
 
     fn replace_task(&self, number: u64, task: JoinHandle<()>) {
-        if let Some(killed) = lock(&self.autoscaling).scalers.insert(number, task) {
+        if let Some(killed) = self.autoscaling.lock().scalers.insert(number, task) {
             killed.abort();
         }
     }
@@ -211,7 +212,7 @@ impl Admin {
         let (admin, state) = (self.clone(), checked.clone());
         let connection = connection.before_action(move || {
             if let Some(config) = admin.world.watcher.latest_config() {
-                lock(&state).get_or_insert_with(|| (config.num, admin.check_arrived(&config)));
+                state.lock().get_or_insert_with(|| (config.num, admin.check_arrived(&config)));
             }
             admin.stalls.pass(&admin.world)
         });
@@ -241,7 +242,7 @@ impl Admin {
         let Some(applied) = decision.applied else { return };
         self.check_change(decision.config, applied, checked, || match (decision.action, decision.group) {
             (Action::Join, Some(group)) => {
-                let generation = lock(&self.autoscaling).generations.get(&group).copied();
+                let generation = self.autoscaling.lock().generations.get(&group).copied();
                 ensure(generation.is_some(), || {
                     statement!("{group} has joined without a start command", group)
                 })
@@ -292,7 +293,7 @@ impl Admin {
         });
         // After a loss, the operator and the oracles may know different configs and shards.
         if !Exemption::AutoscaleAfterLoss.applies(self.has_recovered_a_group() || self.has_lost_a_group()) {
-            let arrived = lock(checked).clone().filter(|(config, _)| *config == planned);
+            let arrived = checked.lock().clone().filter(|(config, _)| *config == planned);
             result = result.and(arrived.map_or(Ok(()), |(_, arrived)| arrived)).and_then(|()| own());
         }
         self.verify_scaling(result.err());
@@ -326,7 +327,7 @@ impl Admin {
             });
             requests.for_each_concurrent(None, |key| async move { drop(client.get(key.into()).await) }).await;
         }));
-        lock(&self.autoscaling).load = Some(task);
+        self.autoscaling.lock().load = Some(task);
     }
 
     /// Passes `command` to the orchestrator, which continues with it if the caller is killed.
@@ -345,16 +346,16 @@ impl Admin {
         let mut delay =
             || Duration::from_millis(if draw.chance(0.15) { draw.below(2_000) } else { draw.below(100) });
         sleep(delay()).await;
-        while lock(&self.autoscaling).is_paused {
+        while self.autoscaling.lock().is_paused {
             sleep(WINDOW).await;
         }
-        let highest = lock(&self.autoscaling).generations.get(&group).copied().unwrap_or_default();
+        let highest = self.autoscaling.lock().generations.get(&group).copied().unwrap_or_default();
         if generation < highest {
             self.world.watcher.note("orchestrator", "scaler.discarded", &format!("{command:?}"));
             return Err(format!("generation {highest} has superseded it"));
         }
         self.world.watcher.note("orchestrator", "scaler.executed", &format!("{command:?}"));
-        lock(&self.autoscaling).generations.insert(group, generation);
+        self.autoscaling.lock().generations.insert(group, generation);
         if starts {
             self.start_group(group);
         } else {
@@ -369,7 +370,7 @@ impl Admin {
     }
 
     fn start_group(&self, group: GroupId) {
-        if lock(&self.autoscaling).stopped.remove(&group) {
+        if self.autoscaling.lock().stopped.remove(&group) {
             for id in
                 self.world.nodes_of(Place::Group(group)).into_iter().filter(|id| !self.world.has_bad_log(*id))
             {
@@ -380,7 +381,7 @@ impl Admin {
     }
 
     fn stop_group(&self, group: GroupId) {
-        lock(&self.autoscaling).stopped.insert(group);
+        self.autoscaling.lock().stopped.insert(group);
         for id in self.world.nodes_of(Place::Group(group)) {
             self.world.stop(id, End::Process, None);
             self.world.retire(id);
@@ -448,7 +449,7 @@ impl Admin {
         self.world.watcher.note("world", "scaler.steady", &format!("a load of {load} groups"));
         let latest = || self.world.watcher.latest_config().map_or(ConfigNum(0), |config| config.num);
         let first = latest();
-        lock(&self.autoscaling).is_paused = false;
+        self.autoscaling.lock().is_paused = false;
         self.start_load(move || (load, SETTLES_WITHIN));
         let members = self.world.nodes_of(Place::Group(places::group(0)));
         let down = draw.pick(&members).copied().filter(|_| members.len() >= 3 && draw.chance(0.5));

@@ -32,7 +32,6 @@ use crate::scenario::FaultKind;
 use crate::scenario::oracles::{ADMIN_BACKUP, ADMIN_COPIES, VERSION_RISES};
 use crate::scenario::places::Place;
 use crate::schedule::Plan;
-use crate::world::lock;
 use eraft_testbed_core::RunError;
 
 /// The fractions of saves that are forced to be full, that resume an interrupted save, that find the latest backup
@@ -59,9 +58,9 @@ pub(super) struct Backups {
     /// The latest backup in the directory of incremental backups. Locked while an operator uses that directory.
     latest: Mutex<Option<PathBuf>>,
     /// The start of the save of the backup on which the next one can build.
-    begun: std::sync::Mutex<Duration>,
+    begun: parking_lot::Mutex<Duration>,
     /// The file that was compared last, and the keys that it has restored.
-    pub compared: std::sync::Mutex<Option<(PathBuf, Pairs)>>,
+    pub compared: parking_lot::Mutex<Option<(PathBuf, Pairs)>>,
 }
 
 impl Backups {
@@ -145,12 +144,12 @@ impl Admin {
         if let Some(file) = &corrupted {
             corrupt(file, draw)?;
             self.world.watcher.remark("operator", "corrupts the latest file of its series of backups");
-            *lock(&self.backups.begun) = Duration::ZERO;
+            *self.backups.begun.lock() = Duration::ZERO;
         }
         // This backup may record the epoch from before a recent recovery, and the next one then needs `--new-cluster` too.
         let begun =
             if self.world.has_unannounced_recovery() { Duration::ZERO } else { self.world.time.elapsed() };
-        options.new_cluster = self.world.had_other_history(*lock(&self.backups.begun));
+        options.new_cluster = self.world.had_other_history(*self.backups.begun.lock());
         let saved = self.save_and_restore(&directory, &options, draw).await?;
         if let Some(file) = &corrupted {
             std::fs::remove_file(file).map_err(|error| format!("{}: {error}", file.display()))?;
@@ -166,7 +165,7 @@ impl Admin {
                 expected = if must_be_full { "full" } else { "incremental" }
             )
         })?;
-        (*latest, *lock(&self.backups.begun)) = (Some(path.clone()), begun);
+        (*latest, *self.backups.begun.lock()) = (Some(path.clone()), begun);
         if draw.chance(PRUNED_FRACTION) {
             prune(&directory, path)?;
         }
@@ -246,7 +245,7 @@ impl Admin {
         if saved.manifest.kind() == "full" && !self.backups.first().exists() {
             std::fs::copy(&saved.path, self.backups.first()).map_err(|error| error.to_string())?;
         }
-        *lock(&self.backups.compared) = Some((saved.path.clone(), restored));
+        *self.backups.compared.lock() = Some((saved.path.clone(), restored));
         Ok(Ok(saved))
     }
 

@@ -19,7 +19,6 @@ use super::{CLUSTER_NAME, FIRST_SEPARATE_DISK, Order, ensure};
 use crate::disk::{DirectoryCopy, DiskSim};
 use crate::scenario::oracles::ADMIN_BAD_START;
 use crate::scenario::places::{self, Place};
-use crate::world::lock;
 
 /// Neither a protobuf message nor the name of a store.
 const GARBAGE: &[u8] = b"\xff\xff\xff";
@@ -83,7 +82,7 @@ impl Admin {
         if self.is_outside(id)
             || self.world.is_recovered(place)
             || self.world.nodes_of(place).len() < 2
-            || lock(&self.world.rotten).contains(&id)
+            || self.world.rotten.lock().contains(&id)
         {
             return false;
         }

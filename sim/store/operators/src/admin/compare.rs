@@ -20,7 +20,6 @@ use super::{CLUSTER_NAME, Order, ensure};
 use crate::invariants::shards::DataKey;
 use crate::scenario::oracles::ADMIN_COMPARE;
 use crate::scenario::places::Place;
-use crate::world::lock;
 
 /// The time in which healthy replicas compute and exchange their checksums, besides an election timeout.
 const COMPARED_WITHIN: Duration = Duration::from_millis(300);
@@ -54,7 +53,7 @@ impl Admin {
         let compared = self.world.status(id).await?.compared.filter(|compared| !compared.under_way)?;
         if !Exemption::Outsiders.applies(self.is_outside(id)) {
             let expected = self.journal.applied(Place::of(id), compared.index);
-            let may_be_corrupt = lock(&self.world.rotten).contains(&id);
+            let may_be_corrupt = self.world.rotten.lock().contains(&id);
             let result =
                 check_checksum(id, &compared, expected.map(|state| state.replica_hash), may_be_corrupt);
             self.world.verify(ADMIN_COMPARE, result.err());
@@ -80,7 +79,7 @@ impl Admin {
                 || statement!("a bit flipped in the state of {id}, and no consistency check repaired it", id);
             self.world.verify(ADMIN_COMPARE, (!is_rebuilt).then(message));
         }
-        for id in members.into_iter().filter(|id| !lock(&self.world.rotten).contains(id)) {
+        for id in members.into_iter().filter(|id| !self.world.rotten.lock().contains(id)) {
             let reached = self.checked_checksum(id).await.map(|compared| compared.index);
             ensure(reached >= Some(index), || {
                 statement!(
@@ -101,7 +100,7 @@ impl Admin {
         let is_flushed = || self.journal.latest(id).durable_applied >= applied;
         // After a loss of data, a shard group may still delete or replace keys.
         if !self.eventually(flush + COMPARED_WITHIN, is_flushed).await
-            || members.iter().any(|member| lock(&self.world.rotten).contains(member))
+            || members.iter().any(|member| self.world.rotten.lock().contains(member))
             || self.has_lost_a_group()
         {
             return None;
@@ -116,7 +115,7 @@ impl Admin {
                 format!("has a bit flipped on its disk, in the value of {}", user_key.escape_ascii());
             self.world.watcher.remark(&crate::scenario::places::name(id), flipped);
             self.world.watcher.value_is_corrupt(user_key, &stored[&key]);
-            lock(&self.world.rotten).insert(id);
+            self.world.rotten.lock().insert(id);
             self.world.watcher.state_is_bad(id);
             id
         })

@@ -25,7 +25,6 @@ use super::journal::Pairs;
 use super::{Admin, ensure, while_operator};
 use crate::scenario::FaultKind;
 use crate::scenario::oracles::ADMIN_COPIES;
-use crate::world::lock;
 
 const PREFIX: &str = "b/";
 const KEYS: u64 = 4;
@@ -60,9 +59,9 @@ impl Admin {
             }
         }
         sleep(IDLE).await;
-        let (begun, _) = (self.world.time.elapsed(), lock(&self.backups.compared).take());
+        let (begun, _) = (self.world.time.elapsed(), self.backups.compared.lock().take());
         self.checked_backup(draw).await?;
-        let Some((path, saved)) = lock(&self.backups.compared).take() else { return Ok(()) };
+        let Some((path, saved)) = self.backups.compared.lock().take() else { return Ok(()) };
         let exported = self.export().await?;
         let read = begun..=self.world.time.elapsed();
         for (key, (ttl_ms, put)) in &expiries {

@@ -23,7 +23,7 @@ use crate::scenario::FaultKind::{ClientGateway, ClientTransactions, OpsBackup, O
 use crate::scenario::oracles::ADMIN_DATA_LOST;
 use crate::scenario::places::{self, Place};
 use crate::scene::label::OPERATOR_ACTION;
-use crate::world::{End, lock};
+use crate::world::End;
 
 /// The loss of a group's disks.
 #[derive(Clone, Debug)]
@@ -41,18 +41,19 @@ pub(super) struct Loss {
 impl Admin {
     /// Whether node `id` is started with `--data-lost`.
     pub(super) fn has_data_lost_flag(&self, id: NodeId) -> bool {
-        lock(&self.loss)
+        self.loss
+            .lock()
             .as_ref()
             .is_some_and(|loss| loss.has_flag && Place::of(id) == Place::Group(loss.group))
     }
 
     pub(super) fn has_lost_a_group(&self) -> bool {
-        lock(&self.loss).is_some()
+        self.loss.lock().is_some()
     }
 
     /// Whether the group at `place` has lost its disks.
     pub(super) fn is_lost(&self, place: Place) -> bool {
-        lock(&self.loss).as_ref().is_some_and(|loss| place == Place::Group(loss.group))
+        self.loss.lock().as_ref().is_some_and(|loss| place == Place::Group(loss.group))
     }
 
     /// Restarts the group of the first node in `hit` on empty disks. Returns false if that is not possible now.
@@ -99,7 +100,7 @@ impl Admin {
             self.world.watcher.note(&places::name(*id), OPERATOR_ACTION, "loses its disk");
             self.world.reinstate(*id);
         }
-        *lock(&self.loss) =
+        *self.loss.lock() =
             Some(Loss { group, fault: fault.to_owned(), config: config.num.0, has_flag: false, had_left });
         self.journal.rewind(&self.world.watcher.shards_are_lost(group, &lost));
         self.world.note_lost_history(Place::Group(group));
@@ -128,7 +129,7 @@ impl Admin {
 
     /// Restarts the group that `fault` has emptied with `--data-lost`.
     pub fn declare_data_lost(&self, fault: &str) {
-        let Some(loss) = lock(&self.loss).clone().filter(|loss| loss.fault == fault) else { return };
+        let Some(loss) = self.loss.lock().clone().filter(|loss| loss.fault == fault) else { return };
         let group = loss.group;
         // The ID of a group that has left may be reused by a new group.
         let mut configs = (loss.config..).map_while(|num| self.world.watcher.config(ConfigNum(num)));
@@ -144,7 +145,7 @@ impl Admin {
                 }
             }
         }
-        *lock(&self.loss) = Some(Loss { has_flag: true, ..loss });
+        *self.loss.lock() = Some(Loss { has_flag: true, ..loss });
         for id in self.world.nodes_of(Place::Group(group)) {
             self.world.watcher.note(&places::name(id), OPERATOR_ACTION, "gets the flag --data-lost");
             if self.world.stop(id, End::Process, None) {

@@ -19,7 +19,7 @@ use super::drill::Settled;
 use super::{Order, REQUEST_TIMEOUT, ensure};
 use crate::scenario::places::{self, Place};
 use crate::scene::label::OPERATOR_ACTION;
-use crate::world::{End, Phase, lock};
+use crate::world::{End, Phase};
 
 /// How long an operator waits for the other members to catch up with a stopped one.
 const OTHERS_CATCH_UP_WITHIN: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ impl Admin {
         let may_restore = || {
             self.world.may_lose_data(id)
                 && self.world.is_member(id)
-                && !lock(&self.world.rotten).contains(&id)
+                && !self.world.rotten.lock().contains(&id)
         };
         if !may_restore() {
             return false;
@@ -65,7 +65,7 @@ impl Admin {
                 self.world.disk.restore(id, copy);
                 self.world.watcher.disk_is_new(id);
             }
-            lock(&self.world.rotten).insert(id);
+            self.world.rotten.lock().insert(id);
         }
         if self.world.phases.now() == Phase::Safety {
             self.world.start_owned(&owner);

@@ -20,7 +20,7 @@ use crate::scenario::oracles::{
     ADMIN_BACKUP, ADMIN_CATCH_UP, ADMIN_COMPARE, ADMIN_DRAIN, ADMIN_LOAD, ADMIN_SETTINGS, ADMIN_SHUTDOWN,
     ADMIN_STATUS,
 };
-use crate::world::{is_led, lock};
+use crate::world::is_led;
 
 const ATTEMPTS: u64 = 3;
 /// Without faults, every member catches up within this time plus `CATCH_UP_TIMEOUTS` election timeouts.
@@ -59,7 +59,7 @@ impl Admin {
         if !self.is_used {
             return;
         }
-        let tasks = std::mem::take(&mut *lock(&self.tasks));
+        let tasks = std::mem::take(&mut *self.tasks.lock());
         for task in tasks {
             let _ = task.await;
         }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::Admin;
-use crate::world::{faultless, lock};
+use crate::world::faultless;
 use eraft_env::random::Draws;
 use eraft_env::{BoxFuture, Env};
 use eraft_machine::kv::KvMachine;
@@ -55,7 +55,7 @@ impl Admin {
             let _ = serve_with(node, |_| None, never).await;
         });
         let machine = self.world.handle.create_node().name("isolated").ip(address.ip()).build();
-        lock(&self.world.machines).push(machine.id());
+        self.world.machines.lock().push(machine.id());
         machine.spawn(node);
         Isolated { address, ready, machine: machine.id() }
     }

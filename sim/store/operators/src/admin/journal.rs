@@ -1,7 +1,6 @@
 //! Records what the nodes have done, as the reference for the answers to administrative operations.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,12 +14,12 @@ use eraft_proto::txn::{self, KeyRecord};
 use eraft_raft::{Entry, Input, Payload, Raft, Role, Timer};
 use eraft_sim_pure::reference::{KEY_RECORDS, STATE};
 use madsim::time::TimeHandle;
+use parking_lot::Mutex;
 use prost::Message as _;
 
 use crate::invariants::shards::DataKey;
 use crate::observer::Loss;
 use crate::scenario::places::Place;
-use crate::world::lock;
 
 /// How long the past states of a replica are kept. No status request takes longer.
 const KEPT_FOR: Duration = Duration::from_secs(20);
@@ -166,7 +165,7 @@ impl Journal {
 
     /// Returns the states that `node` has been in from the time `since` on, oldest first.
     pub(super) fn states_since(&self, node: NodeId, since: Duration) -> Vec<ReplicaState> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let Some(NodeRecord { states, .. }) = state.nodes.get(&node) else { return Vec::new() };
         let first = states.partition_point(|(at, _)| *at < since).saturating_sub(1);
         states.range(first..).map(|(_, state)| state.clone()).collect()
@@ -174,31 +173,31 @@ impl Journal {
 
     /// Returns the latest state of `node`, even if it has stopped since.
     pub(super) fn latest(&self, node: NodeId) -> ReplicaState {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let latest = state.nodes.get(&node).and_then(|record| record.states.back());
         latest.map(|(_, state)| state.clone()).unwrap_or_default()
     }
 
     pub(super) fn counts(&self, node: NodeId) -> Counts {
-        lock(&self.state).nodes.get(&node).map(|record| record.counts).unwrap_or_default()
+        self.state.lock().nodes.get(&node).map(|record| record.counts).unwrap_or_default()
     }
 
     /// Returns the state of the group at `place` after entry `index`, if a replica has applied that entry.
     pub(super) fn applied(&self, place: Place, index: u64) -> Option<Applied> {
-        lock(&self.state).applied.get(&(place, index)).copied()
+        self.state.lock().applied.get(&(place, index)).copied()
     }
 
     pub(super) fn write_count(&self) -> usize {
-        lock(&self.state).writes.len()
+        self.state.lock().writes.len()
     }
 
     pub(super) fn writes(&self) -> Vec<Write> {
-        lock(&self.state).writes.clone()
+        self.state.lock().writes.clone()
     }
 
     /// Forgets the lost entries. The restored values count as new writes.
     pub(super) fn rewind(&self, loss: &Loss) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         state.applied.retain(|(place, index), _| *place != loss.place || *index <= loss.kept.0);
         for (shard, key, value) in loss.under(USER_PREFIX) {
             let value = value.map(|value| Stored { value, record: loss.record_of(shard, &key), clock_ms: 0 });
@@ -209,7 +208,7 @@ impl Journal {
 
 impl Observer for Journal {
     fn observe(&self, node: NodeId, event: &Event<'_>) {
-        let (now, state) = (self.time.elapsed(), &mut *lock(&self.state));
+        let (now, state) = (self.time.elapsed(), &mut *self.state.lock());
         if let Event::Applied { entry, batch, replica_hash } = event {
             state.apply(Place::of(node), entry, batch, *replica_hash);
         }
@@ -249,19 +248,19 @@ impl Observer for Journal {
 
     /// The core forgets its leader without a step.
     fn leader_suspected(&self, node: NodeId, _leader: NodeId) {
-        let (now, state) = (self.time.elapsed(), &mut *lock(&self.state));
+        let (now, state) = (self.time.elapsed(), &mut *self.state.lock());
         let states = &mut state.nodes.entry(node).or_default().states;
         let last = states.back().map(|(_, state)| state.clone()).unwrap_or_default();
         states.push_back((now, ReplicaState { leader: 0, ..last }));
     }
 
     fn served(&self, node: NodeId, shard: ShardId, _operation: &'static str) {
-        *lock(&self.state).nodes.entry(node).or_default().served.entry(shard).or_default() += 1;
+        *self.state.lock().nodes.entry(node).or_default().served.entry(shard).or_default() += 1;
     }
 
     /// Adds the request counters, as the metrics of a real process do.
     fn describe(&self, status: &mut Status) {
-        if let Some(record) = lock(&self.state).nodes.get(&NodeId(status.node_id)) {
+        if let Some(record) = self.state.lock().nodes.get(&NodeId(status.node_id)) {
             for shard in &mut status.shards {
                 shard.requests_total = record.served.get(&ShardId(shard.shard)).copied().unwrap_or_default();
             }

@@ -29,8 +29,8 @@ mod status;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use eraft_base::types::NodeId;
@@ -44,13 +44,14 @@ use eraft_sim_pure::statement;
 use madsim::runtime::NodeHandle;
 use madsim::task::JoinHandle;
 use madsim::time::{TimeHandle, sleep, timeout};
+use parking_lot::Mutex;
 use tonic::transport::Channel;
 
 use crate::observer::wording;
 use crate::scenario::FaultKind;
 use crate::scenario::places::{self, Place};
 use crate::schedule::FaultEvent;
-use crate::world::{Phase, World, lock};
+use crate::world::{Phase, World};
 pub use backup::directory as backup_directory;
 use journal::Journal;
 use process::Process;
@@ -146,13 +147,13 @@ impl Admin {
                 let is_delivered = world.phases.now() == Phase::Safety && operation.await;
                 world.count(kind, is_delivered);
             }));
-            lock(&self.tasks).push(task);
+            self.tasks.lock().push(task);
         }
     }
 
     /// Runs `task` on the operator's machine.
     fn as_operator(&self, task: BoxFuture<()>) -> JoinHandle<()> {
-        lock(&self.machine).get_or_insert_with(|| self.world.client_machine(OPERATOR)).spawn(task)
+        self.machine.lock().get_or_insert_with(|| self.world.client_machine(OPERATOR)).spawn(task)
     }
 
     /// Whether `id` runs outside the cluster's history, where the journal does not see it.

@@ -1,7 +1,7 @@
 //! The part of a node's process that `eraft serve` provides in production: live settings, draining and the stop signal.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use eraft_base::types::NodeId;
@@ -15,13 +15,14 @@ use eraft_node::replica::{Handle, Options, Tuning};
 use eraft_node::service::Controls;
 use eraft_node::service::node::Asked;
 use eraft_proto::admin::{ProfileReply, Setting};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Admin;
 use super::settings;
 use crate::scenario::FaultKind;
+use crate::world::Reached;
 use crate::world::Supervisor;
-use crate::world::{Reached, lock};
 
 /// The intervals of periodic consistency checks in runs with `ops.compare`. 0 turns them off.
 const COMPARE_EVERY_MS: [u64; 3] = [0, 700, 2_500];
@@ -104,7 +105,7 @@ impl Supervisor for Admin {
             stop: Notify::new(),
             has_exited: AtomicBool::default(),
         });
-        lock(&self.processes).insert(id, process.clone());
+        self.processes.lock().insert(id, process.clone());
         let controls: Option<Arc<dyn Controls>> = Some(Arc::new(Live(process.clone())));
         let asked = Asked { controls, data_lost: self.has_data_lost_flag(id), ..Asked::default() };
         (asked, Box::pin(async move { process.stop.notified().await }))
@@ -116,7 +117,7 @@ impl Supervisor for Admin {
     }
 
     fn process_ended(&self, id: NodeId) {
-        lock(&self.processes).remove(&id);
+        self.processes.lock().remove(&id);
     }
 
     fn entries_are_lost(&self, loss: &crate::observer::Loss) {
@@ -130,7 +131,7 @@ impl Supervisor for Admin {
 
 impl Admin {
     pub(super) fn process(&self, id: NodeId) -> Option<Arc<Process>> {
-        lock(&self.processes).get(&id).cloned()
+        self.processes.lock().get(&id).cloned()
     }
 
     /// Whether `process` is still the process of its node.
@@ -153,7 +154,7 @@ struct Live(Arc<Process>);
 
 impl Controls for Live {
     fn settings(&self) -> Vec<Setting> {
-        settings::list(&lock(&self.0.tuning))
+        settings::list(&self.0.tuning.lock())
     }
 
     fn set(&self, name: &str, value: &str) -> BoxFuture<Result<(), String>> {
@@ -165,16 +166,16 @@ impl Controls for Live {
     }
 
     fn log_for(&self, filter: &str, time: Duration) -> Result<(), String> {
-        *lock(&self.0.log_filter) = Some((filter.to_owned(), time));
+        *self.0.log_filter.lock() = Some((filter.to_owned(), time));
         Ok(())
     }
 
     fn revert_log(&self) {
-        *lock(&self.0.log_filter) = None;
+        *self.0.log_filter.lock() = None;
     }
 
     fn log_level(&self) -> (String, Option<Duration>) {
-        lock(&self.0.log_filter).clone().map(|(filter, time)| (filter, Some(time))).unwrap_or_default()
+        self.0.log_filter.lock().clone().map(|(filter, time)| (filter, Some(time))).unwrap_or_default()
     }
 
     fn drain(&self, is_drained: bool) -> BoxFuture<Result<bool, String>> {

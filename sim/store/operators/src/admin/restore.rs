@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,6 +23,7 @@ use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;
 use eraft_storage::memory::MemoryVolume;
 use madsim::time::sleep;
+use parking_lot::Mutex;
 
 use super::Admin;
 use super::journal::{Pairs, Stored};
@@ -30,7 +31,6 @@ use super::{OPERATOR, ensure, while_operator};
 use crate::observer::transactions::Applied;
 use crate::scenario::FaultKind;
 use crate::scenario::oracles::VERSION_RISES;
-use crate::world::lock;
 
 /// The name of the new cluster.
 const CLUSTER: &str = "restored";
@@ -81,7 +81,7 @@ impl Admin {
         let mut connection = Connection::group(nodes, Env { buggify, ..self.isolated_surroundings() });
         connection.mutants = self.world.mutants;
         let result = restore(path, &connection, draw).await;
-        let result = result.map(|()| lock(&contents.0).clone());
+        let result = result.map(|()| contents.0.lock().clone());
         if result.is_ok()
             && let Some(highest) = highest
         {
@@ -155,7 +155,7 @@ struct Contents(Mutex<Pairs>);
 impl Observer for Contents {
     fn observe(&self, _: NodeId, event: &Event<'_>) {
         let Event::Applied { batch, .. } = event else { return };
-        let mut pairs = lock(&self.0);
+        let mut pairs = self.0.lock();
         for (key, value) in &batch.writes {
             // A restore deletes nothing, but its keys may expire before it ends.
             if let (Some(key), Some(value)) = (key.strip_prefix(USER_PREFIX), value) {

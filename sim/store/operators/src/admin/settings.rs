@@ -20,7 +20,7 @@ use super::{CLUSTER_NAME, Order, ensure};
 use crate::observer::wording;
 use crate::scenario::oracles::ADMIN_SETTINGS;
 use crate::scenario::places::{self, Place};
-use crate::world::{Phase, lock};
+use crate::world::Phase;
 
 const HEARTBEAT: &str = "heartbeat-ms";
 const ELECTION_TIMEOUT: &str = "election-timeout-ms";
@@ -92,7 +92,7 @@ impl Admin {
             return true;
         }
         let (Tuning { heartbeat_ms, election_timeout_ms: (low, high), .. }, draw) =
-            (*lock(&process.tuning), &mut order.draw);
+            (*process.tuning.lock(), &mut order.draw);
         let mut one_of = |values: &[u64]| draw.pick(values).copied().unwrap_or_default();
         let (name, value) = match one_of(&[0, 0, 1, 1, 2, 3]) {
             0 => {
@@ -135,14 +135,14 @@ impl Admin {
         change: impl FnOnce(Tuning) -> Option<Tuning>,
     ) -> Result<(), String> {
         let _changing = process.changing.lock().await;
-        let current = *lock(&process.tuning);
+        let current = *process.tuning.lock();
         let tuning = change(current).ok_or("unknown setting or malformed value")?;
         self.world.watcher.allow_log_limit(process.id, tuning.log_bytes_max);
         let replica = self.any_replica(process.id).filter(|_| self.is_running(process));
         let setting = replica.ok_or("the node is not running")?.set_tuning(tuning);
         let result = self.world.while_powered(process.id, setting).await.ok_or("the node has lost power")?;
         if result.is_ok() {
-            *lock(&process.tuning) = tuning;
+            *process.tuning.lock() = tuning;
         }
         // A replica that has stopped or is fenced rejects every change.
         let serves = self.world.status(process.id).await.is_some_and(|status| status.fenced_by.is_none());

@@ -29,7 +29,7 @@ mod view;
 pub mod wording;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use eraft_base::mutants::Mutants;
@@ -42,6 +42,7 @@ use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::shards::Mirror;
 pub use eraft_sim_pure::timeline::replicas;
 use madsim::time::TimeHandle;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 
 use crate::coverage::Placement;
@@ -186,7 +187,7 @@ impl Watcher {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn now_ns(&self) -> u64 {

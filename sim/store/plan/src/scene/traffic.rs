@@ -7,8 +7,9 @@
 #![cfg_attr(not(madsim), allow(dead_code, reason = "only the simulation build sends messages"))]
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use eraft_env::link::Party;
 
@@ -46,7 +47,7 @@ pub struct Log(Mutex<Vec<Sent>>);
 impl Log {
     /// Locks the entries.
     pub fn lock(&self) -> MutexGuard<'_, Vec<Sent>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use eraft_client::Outcome;
 use eraft_client::history::{Operation as Asked, OperationResult};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::OperationKind;
 
@@ -21,7 +21,7 @@ pub struct Memory {
 
 impl Memory {
     fn known(&self) -> MutexGuard<'_, BTreeMap<Bytes, Option<Bytes>>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// What client number `client` asks of the store. Values that it puts have `value_bytes`, or more if their beginning is

@@ -4,9 +4,10 @@
 //! selects the same message after other steps have been removed.
 
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use eraft_base::mutants::Mutants;
+use parking_lot::Mutex;
 use stateright::{Checker, Expectation, Model, Property};
 
 use super::{Brake, ModelViolation, Options, Spec, specs};
@@ -42,7 +43,7 @@ pub(super) struct Request {
 impl Request {
     pub(super) fn answer<M: Narrate<Action: Clone>>(&self, spec: &Spec<M>) {
         let replayed = execute(spec, &self.steps, self.narrates);
-        *self.result.lock().unwrap_or_else(PoisonError::into_inner) = Some(replayed);
+        *self.result.lock() = Some(replayed);
     }
 }
 
@@ -59,7 +60,7 @@ pub(crate) fn replay(
     let request = Arc::new(Request { steps: steps.to_vec(), narrates, result: Mutex::default() });
     let options = Options { only: Vec::new(), jobs: 1, time_max: None, bounds: bounds.to_vec(), mutants };
     (check.run)(&options, Brake { replay: Some(request.clone()), scope, ..Brake::default() });
-    request.result.lock().unwrap_or_else(PoisonError::into_inner).take()
+    request.result.lock().take()
 }
 
 /// A state, or the message of the panic that occurred instead.

@@ -22,7 +22,7 @@ mod refusals;
 mod writes;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use eraft_base::types::{NodeId, ShardId};
@@ -40,8 +40,9 @@ use crate::scenario::places::{self, Place};
 use crate::schedule::{Operation, OperationKind};
 use crate::workload::Progress;
 use crate::world::limits::Limits;
-use crate::world::{Phase, World, lock};
+use crate::world::{Phase, World};
 use inputs::Inputs;
+use parking_lot::Mutex;
 
 /// Holds the API clients of a client's current process.
 #[derive(Default)]
@@ -55,7 +56,7 @@ pub(crate) struct Switch {
 impl Switch {
     /// Returns the API clients, once the client has switched to them.
     pub fn get(&self) -> Option<Arc<ApiClients>> {
-        self.is_on.load(Ordering::Relaxed).then(|| lock(&self.clients).upgrade())?
+        self.is_on.load(Ordering::Relaxed).then(|| self.clients.lock().upgrade())?
     }
 }
 
@@ -118,7 +119,7 @@ impl Clients {
         let hasty = new(configuration.workload.deadline_ms, "api");
         let clients =
             Arc::new(ApiClients { hasty, patient: new(configuration.phases.acknowledge_ms, "patient api") });
-        *lock(&progress.api.clients) = Arc::downgrade(&clients);
+        *progress.api.clients.lock() = Arc::downgrade(&clients);
         Some(clients)
     }
 }

@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +22,7 @@ use eraft_sim_pure::statement;
 use futures_util::StreamExt as _;
 use futures_util::future::{Either, select};
 use madsim::time::sleep;
+use parking_lot::Mutex;
 
 use super::Application;
 use super::application::check_code;
@@ -35,7 +36,7 @@ use crate::scenario::{FaultKind, places};
 use crate::schedule::OperationKind;
 use crate::transactions::REGISTERS;
 use crate::workload::Progress;
-use crate::world::{Phase, World, lock};
+use crate::world::{Phase, World};
 
 /// One of this many watched keys belongs to the workload.
 const BUSY_KEY_EVERY: u64 = 8;
@@ -73,12 +74,12 @@ struct Entry {
 
 impl Registry {
     pub(super) fn count(&self) -> u64 {
-        lock(&self.entries).len() as u64
+        self.entries.lock().len() as u64
     }
 
     /// Describes a watcher that has not received its key's current state.
     pub(super) fn behind(&self, observer: &Observer) -> Option<Statement> {
-        lock(&self.entries).values().find_map(|Entry { client, node, key, state }| {
+        self.entries.lock().values().find_map(|Entry { client, node, key, state }| {
             let (version, current) = observer.latest_version(key);
             (current != *state).then(|| {
                 statement!(
@@ -183,7 +184,7 @@ struct Watcher {
 
 impl Drop for Watcher {
     fn drop(&mut self) {
-        lock(&self.registry.entries).remove(&self.id);
+        self.registry.entries.lock().remove(&self.id);
     }
 }
 
@@ -195,7 +196,7 @@ impl Watcher {
 
     fn publish(&self, node: NodeId) {
         let entry = Entry { client: self.client, node, key: self.key.clone(), state: self.state };
-        lock(&self.registry.entries).insert(self.id, entry);
+        self.registry.entries.lock().insert(self.id, entry);
     }
 
     fn name(&self, node: NodeId) -> Statement {
@@ -224,7 +225,7 @@ impl Watcher {
         let (world, name) = (&self.world, places::name(node));
         let mut clock_faults = world.plan.faults.iter().filter(|it| it.kind().id().starts_with("clock."));
         let has_wrong_clock = clock_faults.any(|fault| {
-            lock(&world.hits).iter().any(|hit| hit.fault == fault.id && hit.parties.contains(&name))
+            world.hits.lock().iter().any(|hit| hit.fault == fault.id && hit.parties.contains(&name))
         });
         // The watches of a gateway share their polls, so its outage may have begun before this watch.
         let is_hasty =

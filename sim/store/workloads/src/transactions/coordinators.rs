@@ -14,7 +14,7 @@ use super::Caller;
 use super::inputs::{key, only, operation};
 use crate::observer::transactions::Commit;
 use crate::scenario::places;
-use crate::world::{Phase, World, lock};
+use crate::world::{Phase, World};
 
 /// Their numbers as clients, which no client of the workload has. Each blocks some keys for seconds, so a run has only a few.
 pub(super) const NUMBERS: std::ops::Range<u64> = 80..83;
@@ -97,7 +97,7 @@ impl Caller {
         let pauses = [HOLDER_TTL.mul_f64(draw.below(6) as f64 / 10.0), 2 * HOLDER_TTL];
         self.world.spawn(async move {
             let renewed = || {
-                let lease = lock(&shared.record).held.get(&number).copied()?;
+                let lease = shared.record.lock().held.get(&number).copied()?;
                 world.watcher.applied(|applied| Some(applied.leases.get(&lease)?.renewed))
             };
             let mut first = None;

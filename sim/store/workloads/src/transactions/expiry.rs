@@ -15,7 +15,6 @@ use crate::observer::transactions::{Applied, CLOCK_STEP_MS_MAX, Cause, Change, e
 use crate::observer::wording;
 use crate::scenario::Action;
 use crate::scenario::oracles::{LEASE_EXPIRES, LEASE_NOT_EARLY};
-use crate::world::lock;
 
 /// Clock readings are whole milliseconds.
 const ROUNDING: Duration = Duration::from_millis(2);
@@ -26,7 +25,7 @@ impl Caller {
     /// Returns the most that clock faults can have added to a lease clock between two true times.
     pub(super) fn clock_gain(&self, from: Duration, to: Duration) -> Duration {
         let (mut speed, mut jumps_ms) = (1.0, 0);
-        for hit in lock(&self.world.hits).iter() {
+        for hit in self.world.hits.lock().iter() {
             let Some(fault) = self.world.plan.faults.iter().find(|fault| fault.id == hit.fault) else {
                 continue;
             };

@@ -26,7 +26,7 @@ use crate::scenario::oracles::{
     LEASE_EXPIRES, LEASE_NOT_EARLY, RESOURCE_SESSIONS, TXN_LOCKS_END, TXN_SERIALIZABLE, VERSION_RISES,
     WATCH_EVENTS,
 };
-use crate::world::{AGAIN, End, lock};
+use crate::world::{AGAIN, End};
 
 /// The number of the last client, which no client of the workload has.
 const NUMBER: u64 = 98;
@@ -64,13 +64,13 @@ impl Clients {
             caller.finish(Duration::from_millis(deadline_ms), &healthy).await;
         });
         let _ = finish.await;
-        let record = lock(&self.transactions.record);
+        let record = self.transactions.record.lock();
         self.world.watcher.applied(|applied| on_lists(&record.calls, applied))
     }
 
     /// Describes the call with this number in a message.
     pub fn transaction_name(&self, number: usize) -> Statement {
-        words::call(number, &lock(&self.transactions.record).calls[number])
+        words::call(number, &self.transactions.record.lock().calls[number])
     }
 }
 
@@ -252,7 +252,7 @@ impl Caller {
     }
 
     fn check_record(&self) {
-        let record = lock(&self.shared.record);
+        let record = self.shared.record.lock();
         let had_wrong_clock = self.world.has_hit(|kind| kind.id().starts_with("clock."));
         let (results, changes): ([Result<(), Failure>; 6], usize) = self.world.watcher.applied(|applied| {
             let results = [

@@ -34,7 +34,7 @@ mod words;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -45,6 +45,7 @@ use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;
 use futures_util::future::select;
 use madsim::time::sleep;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::Clients;
@@ -55,7 +56,7 @@ use crate::reference::transaction::KeyState;
 use crate::scenario::oracles::{TXN_FAIRNESS, WATCH_LAST_WRITE};
 use crate::scenario::{Action, FaultKind};
 use crate::schedule::Operation;
-use crate::world::{AGAIN, Phase, World, lock};
+use crate::world::{AGAIN, Phase, World};
 pub use finish::{ListCall, ListOp};
 pub(crate) use inputs::REGISTERS;
 
@@ -157,7 +158,7 @@ impl Clients {
 
     /// Starts the workload at the clients in `hit`.
     pub fn start_transactions(&self, hit: &[Party]) {
-        let (all, mut has_started) = (&mut lock(&self.transactions.record).operations, false);
+        let (all, mut has_started) = (&mut self.transactions.record.lock().operations, false);
         for (number, operations) in (1..).zip(&self.world.plan.operations) {
             if hit.contains(&Party::Client(number)) && !all.contains_key(&number) {
                 all.insert(number, operations.iter().cloned().collect());
@@ -174,7 +175,7 @@ impl Clients {
         async move {
             loop {
                 let started = shared.started.notified();
-                if lock(&shared.record).operations.contains_key(&number) {
+                if shared.record.lock().operations.contains_key(&number) {
                     break;
                 }
                 started.await;
@@ -273,7 +274,7 @@ impl Caller {
     }
 
     fn record<T>(&self, access: impl FnOnce(&mut Record) -> T) -> T {
-        access(&mut lock(&self.shared.record))
+        access(&mut self.shared.record.lock())
     }
 
     fn now(&self) -> Duration {

@@ -1,7 +1,7 @@
 //! Drills of the client that runs inside a node.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use eraft_base::types::NodeId;
 use eraft_client::{Client, ClientOptions, Host, Store};
@@ -11,12 +11,13 @@ use eraft_proto::ctrler::query::Which;
 use eraft_proto::kv::request::Operation;
 use eraft_proto::kv::{self as pb};
 use madsim::time::Instant;
+use parking_lot::Mutex;
 
 use super::replies::{Act, done, found};
 use super::servers::Servers;
 use super::shards::{CTRLERS, Cluster, Role, answer};
 use super::{ATTEMPT_MS, BACKOFF_MS, Drill, Returned as _, SLACK_MS, call, get, ms_since};
-use crate::drills::{Checked, Choose as _, in_case, lock, same, within};
+use crate::drills::{Checked, Choose as _, in_case, same, within};
 
 const CLUSTER: u64 = 77;
 
@@ -37,8 +38,8 @@ impl Host for Node {
     }
 
     fn call(&self, request: pb::Request) -> Option<BoxFuture<pb::Reply>> {
-        lock(&self.requests).push(request);
-        let reply: BoxFuture<_> = match lock(&self.act).clone()? {
+        self.requests.lock().push(request);
+        let reply: BoxFuture<_> = match self.act.lock().clone()? {
             Act::Hold => Box::pin(std::future::pending()),
             act => Box::pin(std::future::ready(pb::Reply { id: 0, outcome: act.outcome(), cluster: 0 })),
         };
@@ -70,7 +71,7 @@ pub(super) async fn prefers_its_host(mut drill: Drill) -> Checked {
     let hellos: Vec<_> = servers.hellos().iter().map(|it| (it.forwards, it.cluster, it.node)).collect();
     same("the hellos", hellos, vec![(true, CLUSTER, host as u64 + 1)])?;
     for act in [None, Some(Act::Hold)] {
-        *lock(&node.act) = act;
+        *node.act.lock() = act;
         let start = Instant::now();
         same("a stale read without the host", store.get_stale("k").await.result(), Ok(Some("k".into())))?;
         within("its latency", ms_since(start), 0..=ATTEMPT_MS + BACKOFF_MS.0 + SLACK_MS)?;
@@ -90,8 +91,8 @@ pub(super) async fn prefers_its_host(mut drill: Drill) -> Checked {
     cluster.servers.assign([(0, empty)]);
     ensure!(get(&store, "k", SLACK_MS).wait().await.is_err(), "a read succeeded without a config");
     cluster.set(CTRLERS, Role::Silent);
-    *lock(&node.act) = Some(answer(&cluster.config));
-    lock(&node.requests).clear();
+    *node.act.lock() = Some(answer(&cluster.config));
+    node.requests.lock().clear();
     for _ in 0..2 {
         same("a read with the host's config", get(&store, "k", SLACK_MS).wait().await, Ok(()))?;
     }
@@ -102,5 +103,5 @@ pub(super) async fn prefers_its_host(mut drill: Drill) -> Checked {
         operation: Some(Operation::Query(query)),
         ..Default::default()
     };
-    same("the requests to the host", lock(&node.requests).clone(), vec![request])
+    same("the requests to the host", node.requests.lock().clone(), vec![request])
 }

@@ -1,18 +1,19 @@
 //! Drills of the recorded history.
 
 use std::io::{self, Write};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use eraft_client::history::{Operation, OperationResult, Outcome, Recorder};
 use eraft_client::{Client, ClientOptions};
 use eraft_proto::kv::RefusedReason::RefusedTooLarge;
 use eraft_proto::kv::mutation_result::Result as Did;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::Drill;
 use super::replies::{Act, INDEX, did, done, found, refuse, serve};
-use crate::drills::{Checked, lock, same, within};
+use crate::drills::{Checked, same, within};
 
 fn lines(history: &[u8]) -> Vec<Value> {
     serde_json::Deserializer::from_slice(history).into_iter().map_while(Result::ok).collect()
@@ -120,7 +121,7 @@ struct File {
 
 impl Write for File {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        let mut bytes = lock(&self.bytes);
+        let mut bytes = self.bytes.lock();
         if bytes.len() + data.len() > self.bytes_max {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -140,7 +141,7 @@ pub(super) async fn recorder_reports_errors(_: Drill) -> Checked {
     same("a flush", (recorder.flush(), recorder.memory()), (Ok(()), None))?;
     same(
         "the file",
-        lines(&lock(&bytes)),
+        lines(&bytes.lock()),
         vec![header(), json!({"type": "note", "text": "a fault", "time": 5})],
     )?;
     // The first note fits into the recorder's buffer, and the second does not.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
 use bytes::Bytes;
@@ -24,13 +24,14 @@ use eraft_proto::kv::{self as pb, ClientHello, Frame};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 use madsim::time::{Instant, sleep};
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::mpsc;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::replies::{Act, done, not_leader, serve};
 use super::{ATTEMPT_MS, BACKOFF_MS, DEADLINE_MS, Drill, IP, Pending};
-use crate::drills::{Checked, lock, ms};
+use crate::drills::{Checked, ms};
 
 /// The servers stop replying after this many requests, so that a client that never backs off reaches its deadline.
 const REQUESTS_MAX: usize = 3_000;
@@ -197,15 +198,15 @@ impl Kv for Server {
         &self,
         request: Request<Streaming<Frame>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let accept = lock(&self.state).accepts.get(&self.number).copied().unwrap_or(Accept::Yes);
+        let accept = self.state.lock().accepts.get(&self.number).copied().unwrap_or(Accept::Yes);
         if accept != Accept::Yes {
-            lock(&self.state).log.visits.push(self.number);
+            self.state.lock().log.visits.push(self.number);
             let Accept::Reject(code, message) = accept else { return std::future::pending().await };
             return Err(Status::new(code, message));
         }
         let (sender, mut replies) = mpsc::unbounded_channel();
         let stream = {
-            let (streams, splitter) = (&mut lock(&self.state).streams, Splitter::default());
+            let (streams, splitter) = (&mut self.state.lock().streams, Splitter::default());
             streams.push(Stream { server: self.number, hello: None, replies: Some(sender), splitter });
             streams.len() - 1
         };
@@ -213,10 +214,10 @@ impl Kv for Server {
         eraft_env::spawn(async move {
             while let Some(Ok(frame)) = frames.next().await {
                 if let Ok(Some(message)) = joiner.join(frame.payload) {
-                    lock(&state).receive(stream, message);
+                    state.lock().receive(stream, message);
                 }
             }
-            lock(&state).streams[stream].replies = None;
+            state.lock().streams[stream].replies = None;
         });
         Ok(Response::new(stream::poll_fn(move |context| replies.poll_recv(context)).boxed()))
     }
@@ -231,7 +232,7 @@ struct Wire(Arc<Mutex<State>>);
 
 impl Hook for Wire {
     fn connect(&self, _: Route) -> BoxFuture<Result<(), String>> {
-        let round_trip_ms = lock(&self.0).round_trip_ms;
+        let round_trip_ms = self.0.lock().round_trip_ms;
         Box::pin(async move {
             if let Some(round_trip_ms) = round_trip_ms {
                 sleep(ms(round_trip_ms)).await;
@@ -242,10 +243,10 @@ impl Hook for Wire {
 
     fn outbound(&self, _: Route, frames: Frames) -> Frames {
         let (state, mut frames) = (self.0.clone(), Some(frames));
-        let number = lock(&state).sending.wakers.len();
-        lock(&state).sending.wakers.push(None);
+        let number = state.lock().sending.wakers.len();
+        state.lock().sending.wakers.push(None);
         Box::pin(stream::poll_fn(move |context| {
-            let sending = &mut lock(&state).sending;
+            let sending = &mut state.lock().sending;
             sending.wakers[number] = Some(context.waker().clone());
             if number < sending.closed_below {
                 frames = None;
@@ -259,11 +260,11 @@ impl Hook for Wire {
 
     fn inbound(&self, _: Route, frames: Frames) -> Frames {
         let state = self.0.clone();
-        if lock(&state).round_trip_ms.is_none() {
+        if state.lock().round_trip_ms.is_none() {
             return frames;
         }
         let delay = move |frame| {
-            let round_trip_ms = lock(&state).round_trip_ms.unwrap_or_default();
+            let round_trip_ms = state.lock().round_trip_ms.unwrap_or_default();
             async move {
                 sleep(ms(round_trip_ms)).await;
                 frame
@@ -352,7 +353,7 @@ impl Servers {
     }
 
     pub fn script(&self, script: impl FnMut(&Seen) -> Act + Send + 'static) {
-        lock(&self.state).script = Box::new(script);
+        self.state.lock().script = Box::new(script);
     }
 
     /// Reacts to the next requests with `acts`, and serves all later ones.
@@ -369,7 +370,7 @@ impl Servers {
 
     /// Sets the reaction of `servers` to new streams. Unless they accept those, their open streams end.
     pub fn accept(&self, servers: Range<usize>, accept: Accept) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         for stream in
             state.streams.iter_mut().filter(|it| accept != Accept::Yes && servers.contains(&it.server))
         {
@@ -380,17 +381,17 @@ impl Servers {
 
     /// Sets how `server` answers pings. By default it denies that it leads, so a client does not wait for a request that it holds.
     pub fn pings(&self, server: usize, pings: Pings) {
-        lock(&self.state).pings.insert(server, pings);
+        self.state.lock().pings.insert(server, pings);
     }
 
     /// Sets the round trip time. It does not affect the streams that were opened before the first call.
     pub fn delay(&self, round_trip_ms: u64) {
-        lock(&self.state).round_trip_ms = Some(round_trip_ms);
+        self.state.lock().round_trip_ms = Some(round_trip_ms);
     }
 
     /// Reacts to a request that the script has held.
     pub fn reply(&self, seen: &Seen, act: Act) {
-        lock(&self.state).act(seen.stream, seen.request.id, act);
+        self.state.lock().act(seen.stream, seen.request.id, act);
     }
 
     /// Stops or resumes the transmission of the clients' frames.
@@ -404,13 +405,13 @@ impl Servers {
     }
 
     fn change_sending(&self, change: impl FnOnce(&mut Sending)) {
-        let sending = &mut lock(&self.state).sending;
+        let sending = &mut self.state.lock().sending;
         change(sending);
         sending.wakers.iter_mut().filter_map(Option::take).for_each(Waker::wake);
     }
 
     pub fn take(&self) -> Log {
-        std::mem::take(&mut lock(&self.state).log)
+        std::mem::take(&mut self.state.lock().log)
     }
 
     /// Takes the requests, of which there must be exactly `N`.
@@ -421,10 +422,10 @@ impl Servers {
 
     /// Returns the first message of each stream so far.
     pub fn hellos(&self) -> Vec<ClientHello> {
-        lock(&self.state).streams.iter().filter_map(|stream| stream.hello.clone()).collect()
+        self.state.lock().streams.iter().filter_map(|stream| stream.hello.clone()).collect()
     }
 
     pub fn open_streams(&self) -> usize {
-        lock(&self.state).streams.iter().filter(|stream| stream.replies.is_some()).count()
+        self.state.lock().streams.iter().filter(|stream| stream.replies.is_some()).count()
     }
 }

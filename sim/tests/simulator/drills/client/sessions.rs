@@ -1,7 +1,7 @@
 //! Drills of sessions and sequence numbers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use eraft_base::types::{Index, Position, Term};
 use eraft_client::{CLOSE_MS, Client, ClientOptions, ErrorCode, Store};
@@ -12,6 +12,7 @@ use eraft_proto::kv::RefusedReason::{RefusedSessionExpired, RefusedSessionsFull}
 use eraft_proto::kv::request::Operation;
 use eraft_proto::kv::{self as pb, ClientId};
 use madsim::time::Instant;
+use parking_lot::Mutex;
 
 use super::Failure::{Permanent, Temporary, Unknown};
 use super::replies::{Act, EXPIRED, SESSIONS_FULL, ambiguous, done, refuse, serve};
@@ -19,7 +20,7 @@ use super::servers::{Seen, Servers};
 use super::{
     Call, DEADLINE_MS, Drill, Pending, Returned as _, SLACK_MS, call, ms_since, put, settle, settle_after,
 };
-use crate::drills::{Checked, Choose as _, in_case, lock, same, within};
+use crate::drills::{Checked, Choose as _, in_case, same, within};
 
 fn expired() -> Act {
     refuse(RefusedSessionExpired, EXPIRED)
@@ -216,7 +217,7 @@ pub(super) async fn survives_late_open(mut drill: Drill) -> Checked {
     let lost = if is_cancelled { Act::Hold } else { drill.draw.one_of(&[Act::Hold, Act::End]) };
     let (mut late, mut is_first) = (None, true);
     servers.script(move |seen| {
-        let mut group = lock(&shared);
+        let mut group = shared.lock();
         if std::mem::take(&mut is_first) {
             late = seen.request.operation.clone();
             return lost.clone();
@@ -234,7 +235,7 @@ pub(super) async fn survives_late_open(mut drill: Drill) -> Checked {
         settle().await;
     }
     let result = store.append("log", "x").await.result();
-    same("the value after one append", lock(&group).pairs.get(&b"k/log"[..]).cloned(), Some(b"x".to_vec()))?;
+    same("the value after one append", group.lock().pairs.get(&b"k/log"[..]).cloned(), Some(b"x".to_vec()))?;
     same("the result", result, Err(Unknown))
 }
 

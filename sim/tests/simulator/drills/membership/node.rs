@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::MutexGuard;
 
 use eraft_base::types::NodeId;
 use eraft_env::Env;
@@ -14,6 +13,7 @@ use eraft_node::replica::{Handle, Identity, Options, Service, Tuning};
 use eraft_node::service::node::NodeOptions;
 use eraft_proto::admin::Status;
 use madsim::time::timeout;
+use parking_lot::MutexGuard;
 
 use crate::drills::rig::{Disk, Events, Launch, Machine, Polling, Process, Program, Rig, rpc, until};
 use crate::drills::{Checked, ensure, mentions, ms, sleep_ms};

@@ -1,6 +1,6 @@
 //! The roles of callers, and the limits and handshake of client streams.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use eraft_env::caller::{Caller, Party, Refusals, Role, Why};
@@ -10,12 +10,13 @@ use eraft_proto::kv::kv_server::Kv as _;
 use eraft_proto::kv::request::Operation;
 use eraft_proto::kv::{self, RefusedReason};
 use eraft_proto::raft as pb;
+use parking_lot::Mutex;
 use prost::Message as _;
 use tonic::Code;
 
 use super::bench::{Bench, N2, N3, Outcome, get, hello, outcome_of, put};
 use crate::drills::rig::settle;
-use crate::drills::{Checked, in_case, lock, mentions, same};
+use crate::drills::{Checked, in_case, mentions, same};
 
 /// The rejections that the node has reported.
 #[derive(Default)]
@@ -23,7 +24,7 @@ struct Rejections(Mutex<Vec<(Why, String)>>);
 
 impl Refusals for Rejections {
     fn refused(&self, _: &str, why: Why, reason: &str) {
-        lock(&self.0).push((why, reason.to_owned()));
+        self.0.lock().push((why, reason.to_owned()));
     }
 }
 
@@ -45,7 +46,7 @@ impl Rejections {
 
     /// Checks the rejection since the last call, and a phrase of its reason.
     fn check(&self, expected: Option<(Why, &str)>) -> Checked {
-        let (why, reason) = lock(&self.0).pop().unzip();
+        let (why, reason) = self.0.lock().pop().unzip();
         same("the reported rejection", why, expected.map(|(why, _)| why))?;
         mentions("its reason", &reason.unwrap_or_default(), expected.map_or("", |(_, phrase)| phrase), true)
     }

@@ -1,7 +1,7 @@
 //! The disk of a node: an in-memory volume that records writes, and that a drill can delay or break.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use eraft_env::timers::Clock;
@@ -9,9 +9,8 @@ use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
 use eraft_storage::memory::MemoryVolume;
 use eraft_storage::{BoxFuture, StorageError, Store, Volume};
 use futures_util::FutureExt as _;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
-
-use crate::drills::lock;
 
 /// The log store, or any of the state stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,14 +79,14 @@ impl Disk {
             let writes = self.pairs(&store).into_iter().map(|(key, value)| (key, Some(value)));
             copy.set_keys(&store, writes.collect());
         }
-        for name in lock(&self.files).iter() {
+        for name in self.files.lock().iter() {
             copy.set_file(name, self.file(name));
         }
         copy
     }
 
     pub fn faults(&self) -> MutexGuard<'_, Faults> {
-        lock(&self.faults)
+        self.faults.lock()
     }
 
     /// Keeps writes from completing until [`Self::release`].
@@ -102,12 +101,12 @@ impl Disk {
 
     /// Returns the writes to stores of one kind since the last call, and forgets all others.
     pub fn take_writes(&self, kind: Kind) -> Vec<Write> {
-        std::mem::take(&mut *lock(&self.writes)).into_iter().filter(|write| write.kind == kind).collect()
+        std::mem::take(&mut *self.writes.lock()).into_iter().filter(|write| write.kind == kind).collect()
     }
 
     /// The number of store snapshots that the node holds.
     pub fn open_snapshots(&self) -> usize {
-        lock(&self.snapshots).iter().filter(|snapshot| snapshot.strong_count() > 0).count()
+        self.snapshots.lock().iter().filter(|snapshot| snapshot.strong_count() > 0).count()
     }
 
     /// The numbers of the state stores.
@@ -127,13 +126,13 @@ impl Disk {
     }
 
     pub fn set_file(&self, name: &str, content: impl Into<Vec<u8>>) {
-        lock(&self.files).insert(name.to_owned());
+        self.files.lock().insert(name.to_owned());
         immediately(self.memory.replace_file(name, content.into()));
     }
 
     /// The content of a store, in the order of its keys.
     pub fn pairs(&self, store: &str) -> Vec<Pair> {
-        let open = lock(&self.stores).get(store).and_then(Weak::upgrade);
+        let open = self.stores.lock().get(store).and_then(Weak::upgrade);
         let store = open.unwrap_or_else(|| immediately(self.memory.open(store)));
         let all = PageLimit { pairs_max: usize::MAX, bytes_max: usize::MAX };
         store.page(&KeyRange::all(), all).expect("memory is readable")
@@ -179,7 +178,7 @@ impl Volume for Disk {
         let name = name.to_owned();
         Box::pin(async move {
             let inner = opening.await?;
-            lock(&disk.stores).insert(name, Arc::downgrade(&inner));
+            disk.stores.lock().insert(name, Arc::downgrade(&inner));
             Ok(Arc::new(Monitored { inner, disk, kind }) as Arc<dyn Store>)
         })
     }
@@ -253,7 +252,7 @@ impl<V: View + ?Sized> View for Monitored<V> {
 
 impl Store for Monitored<dyn Store> {
     fn write(&self, batch: Batch) -> BoxFuture<Result<(), StorageError>> {
-        lock(&self.disk.writes).push(Write {
+        self.disk.writes.lock().push(Write {
             at: self.disk.clock.now().0,
             kind: self.kind,
             deletes: batch.writes.iter().filter(|(_, value)| value.is_none()).count(),
@@ -265,7 +264,7 @@ impl Store for Monitored<dyn Store> {
 
     fn snapshot(&self) -> Result<Arc<dyn View + Send + Sync>, StorageError> {
         let inner = self.inner.snapshot()?;
-        lock(&self.disk.snapshots).push(Arc::downgrade(&inner));
+        self.disk.snapshots.lock().push(Arc::downgrade(&inner));
         Ok(Arc::new(Monitored { inner, disk: self.disk.clone(), kind: self.kind }))
     }
 }

@@ -1,15 +1,14 @@
 //! Records what a node reports to its observer.
 
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use eraft_base::types::NodeId;
 use eraft_env::timers::Clock;
 use eraft_env::trace::SlowRequest;
 use eraft_node::observe::{Event, Measured, Observer};
 use eraft_raft::{HardState, Input, Membership, Position, Timer};
-
-use crate::drills::lock;
 
 /// The state of a node's Raft core.
 #[derive(Clone, Default)]
@@ -59,7 +58,7 @@ impl Recorder {
     }
 
     pub fn events(&self) -> MutexGuard<'_, Events> {
-        lock(&self.events)
+        self.events.lock()
     }
 }
 

@@ -15,8 +15,10 @@ mod waiting;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Arc, Mutex};
+
+use parking_lot::Mutex;
 
 use eraft_env::Env;
 use eraft_env::buggify::{Buggify, Point, Switchboard};
@@ -26,7 +28,7 @@ use eraft_env::timers::Clock;
 use eraft_node::replica::Identity;
 use eraft_node::service::node::NodeOptions;
 
-use crate::drills::{Checked, Choose as _, Lab, lock};
+use crate::drills::{Checked, Choose as _, Lab};
 pub(super) use disk::{Disk, Kind};
 pub(super) use events::{Core, Events, Recorder};
 pub(super) use machine::Machine;
@@ -93,7 +95,7 @@ impl Rig {
 
     /// Makes a buggify point fire always or never, in every process. By default, no point fires.
     pub fn force(&self, point: Point, is_forced: bool) {
-        let mut points = lock(&self.forced.0);
+        let mut points = self.forced.0.lock();
         if is_forced {
             points.insert(point);
         } else {
@@ -103,20 +105,20 @@ impl Rig {
 
     /// Samples a number in `low..=high`.
     pub fn between(&self, low: u64, high: u64) -> u64 {
-        lock(&self.draw).between(low, high)
+        self.draw.lock().between(low, high)
     }
 
     pub fn chance(&self, probability: f64) -> bool {
-        lock(&self.draw).chance(probability)
+        self.draw.lock().chance(probability)
     }
 
     /// Samples one of `items`, which must not be empty.
     pub fn pick<T: Clone>(&self, items: &[T]) -> T {
-        lock(&self.draw).one_of(items)
+        self.draw.lock().one_of(items)
     }
 
     pub fn shuffle<T>(&self, items: &mut [T]) {
-        lock(&self.draw).shuffle(items);
+        self.draw.lock().shuffle(items);
     }
 }
 
@@ -126,6 +128,6 @@ struct Forced(Mutex<BTreeSet<Point>>);
 
 impl Switchboard for Forced {
     fn forces(&self, _: Party, point: Point) -> bool {
-        lock(&self.0).contains(&point)
+        self.0.lock().contains(&point)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use eraft_base::types::NodeId;
@@ -12,6 +12,7 @@ use eraft_env::link::{Channel, Frames, Hook, Link, Party, Route};
 use eraft_proto::raft as pb;
 use futures_util::stream::pending;
 use futures_util::{FutureExt as _, StreamExt as _};
+use parking_lot::Mutex;
 use prost::Message as _;
 
 use super::{Outgoing, Peer, rpc};
@@ -45,51 +46,51 @@ impl Network {
 
     /// Hands the frames for the member `id` directly to `peer`, without any delay or fault. Its server only keeps the streams open.
     pub fn attach(&self, id: NodeId, peer: &Peer) {
-        lock(&self.attached).insert(Party::Node(id), peer.clone());
+        self.attached.lock().insert(Party::Node(id), peer.clone());
     }
 
     fn attached(&self, party: Party) -> Option<Peer> {
-        lock(&self.attached).get(&party).cloned()
+        self.attached.lock().get(&party).cloned()
     }
 
     /// Partitions the members `ids` from all others, and ends any earlier partition.
     pub fn isolate(&self, ids: &[u64]) {
-        *lock(&self.partitioned) = ids.iter().map(|id| Party::Node(NodeId(*id))).collect();
+        *self.partitioned.lock() = ids.iter().map(|id| Party::Node(NodeId(*id))).collect();
     }
 
     pub fn is_isolated(&self, id: u64) -> bool {
-        lock(&self.partitioned).contains(&Party::Node(NodeId(id)))
+        self.partitioned.lock().contains(&Party::Node(NodeId(id)))
     }
 
     /// Limits the bandwidth towards one member, or none.
     pub fn slow_down(&self, id: Option<u64>) {
-        *lock(&self.slow) = id.map(|id| Party::Node(NodeId(id)));
+        *self.slow.lock() = id.map(|id| Party::Node(NodeId(id)));
     }
 
     /// Limits the bandwidth of each stream between the members.
     pub fn throttle(&self, bytes_per_ms: usize) {
-        *lock(&self.bytes_per_ms) = Some(bytes_per_ms);
+        *self.bytes_per_ms.lock() = Some(bytes_per_ms);
     }
 
     /// Limits the bandwidth of each later stream from other groups, and counts its bytes.
     pub fn throttle_replies(&self, bytes_per_ms: usize) {
-        *lock(&self.replies) = Some(ThrottledReplies { bytes_per_ms, bytes: 0 });
+        *self.replies.lock() = Some(ThrottledReplies { bytes_per_ms, bytes: 0 });
     }
 
     /// Delays each reply on later client streams, without limiting the bandwidth.
     pub fn delay_replies(&self, delay_ms: u64) {
-        *lock(&self.reply_delay_ms) = Some(delay_ms);
+        *self.reply_delay_ms.lock() = Some(delay_ms);
     }
 
     pub fn reply_bytes(&self) -> usize {
-        lock(&self.replies).as_ref().map_or(0, |replies| replies.bytes)
+        self.replies.lock().as_ref().map_or(0, |replies| replies.bytes)
     }
 
     fn throttled_replies(&self, frames: Frames) -> Frames {
         let replies = self.replies.clone();
         let delayed = frames.then(move |frame| {
             let bytes = frame.as_ref().map_or(0, |frame| frame.len());
-            let delay_ms = lock(&replies).as_mut().map_or(0, |replies| {
+            let delay_ms = replies.lock().as_mut().map_or(0, |replies| {
                 replies.bytes += bytes;
                 bytes / replies.bytes_per_ms
             });
@@ -102,7 +103,7 @@ impl Network {
     }
 
     fn blocks(&self, route: Route) -> bool {
-        let partitioned = lock(&self.partitioned);
+        let partitioned = self.partitioned.lock();
         route.channel != Channel::Client
             && (partitioned.contains(&route.from) || partitioned.contains(&route.to))
     }
@@ -141,7 +142,7 @@ impl Hook for Network {
             }
             Channel::Snapshot if peer.script().receives_snapshots => {
                 let (answers, answered) = rpc::frame_channel();
-                lock(&self.snapshot_answers).insert(route.to, answered);
+                self.snapshot_answers.lock().insert(route.to, answered);
                 peer.script().snapshots.push_back(Outgoing::new(frames, answers));
                 pending().boxed()
             }
@@ -151,20 +152,20 @@ impl Hook for Network {
 
     fn inbound(&self, route: Route, frames: Frames) -> Frames {
         if route.channel == Channel::Snapshot
-            && let Some(answers) = lock(&self.snapshot_answers).remove(&route.from)
+            && let Some(answers) = self.snapshot_answers.lock().remove(&route.from)
         {
             return answers;
         }
         if route.channel == Channel::Client {
-            if let Some(delay_ms) = *lock(&self.reply_delay_ms) {
+            if let Some(delay_ms) = *self.reply_delay_ms.lock() {
                 return frames.map(move |frame| sleep_ms(delay_ms).map(|()| frame)).buffered(64).boxed();
             }
-            return if lock(&self.replies).is_some() { self.throttled_replies(frames) } else { frames };
+            return if self.replies.lock().is_some() { self.throttled_replies(frames) } else { frames };
         }
         let network = self.clone();
         let delivered = frames.filter_map(move |frame| {
-            let (is_blocked, is_slow) = (network.blocks(route), *lock(&network.slow) == Some(route.to));
-            let bytes_per_ms = *lock(&network.bytes_per_ms);
+            let (is_blocked, is_slow) = (network.blocks(route), *network.slow.lock() == Some(route.to));
+            let bytes_per_ms = *network.bytes_per_ms.lock();
             async move {
                 if let (Ok(frame), Some(bytes_per_ms)) = (&frame, bytes_per_ms) {
                     sleep_ms((frame.len() / bytes_per_ms) as u64).await;

@@ -1,12 +1,13 @@
 //! Waiting, and operations that run while a drill continues.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use madsim::time::{Instant, sleep};
+use parking_lot::Mutex;
 
-use crate::drills::{Checked, lock, ms};
+use crate::drills::{Checked, ms};
 
 /// Waits until the node and its peers have done everything that needs no timer.
 pub async fn settle() {
@@ -51,18 +52,18 @@ impl<T: Clone + Send + 'static> Pending<T> {
     pub fn start(operation: impl Future<Output = T> + Send + 'static) -> Self {
         let mut operation = operation.boxed();
         let result = Arc::new(Mutex::new((&mut operation).now_or_never()));
-        if lock(&result).is_none() {
+        if result.lock().is_none() {
             let result = result.clone();
             eraft_env::spawn(async move {
                 let value = operation.await;
-                *lock(&result) = Some(value);
+                *result.lock() = Some(value);
             });
         }
         Self(result)
     }
 
     pub fn get(&self) -> Option<T> {
-        lock(&self.0).clone()
+        self.0.lock().clone()
     }
 
     /// Returns the result if the operation completes without waiting for a timer.

@@ -18,7 +18,7 @@ use super::group::Group;
 use super::sandbox::{Sandbox, expect_contents};
 use super::sharded::{SHARDS, Sharded};
 use super::stub::{Defect, Proxy};
-use crate::drills::{Checked, contains, ensure, lock, same, sleep_ms};
+use crate::drills::{Checked, contains, ensure, same, sleep_ms};
 
 async fn prepare(connection: &Connection, path: &Path, skip: u64, shards: &[u64]) -> Result<Restore, Error> {
     let mut options = RestoreOptions::default();
@@ -134,7 +134,7 @@ async fn wrong_group(sandbox: &Sandbox, cluster: &Sharded<'_>, directory: &Path)
     proxy.add(Defect::Pieces(|pieces| opened(pieces).for_each(|opened| opened.identities = None)));
     proxy.add(Defect::Pieces(|pieces| opened(pieces).for_each(|opened| opened.shards = vec![SHARDS])));
     let saved = save(&connection, directory).await.succeeds("a save after streams of the wrong group")?;
-    same("the changes and the defects left", (saved.manifest.changes(), lock(&proxy.defects).len()), (0, 0))?;
+    same("the changes and the defects left", (saved.manifest.changes(), proxy.defects.lock().len()), (0, 0))?;
 
     cluster.groups[&101].stop(1).await;
     save(&connection, directory).await.fails("a save without one group", Unavailable)?;

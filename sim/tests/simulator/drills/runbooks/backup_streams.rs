@@ -21,7 +21,7 @@ use super::group::Group;
 use super::sandbox::{Sandbox, delete, put_all};
 use super::stub::{Defect, Proxy, Stub};
 use crate::drills::rig::Behavior;
-use crate::drills::{Checked, ensure, lock, same};
+use crate::drills::{Checked, ensure, same};
 
 /// The data fills one frame of a backup file and part of a second, and has several key ranges.
 const KEYS: u64 = 20;
@@ -90,7 +90,7 @@ pub(super) async fn run(sandbox: &Sandbox) -> Checked {
     DEFECTS.into_iter().for_each(|defect| proxy.add(defect));
     let saved = save(&connection, &directory).await.succeeds("a save over defective streams")?;
     same("the changes", (saved.manifest.kind(), saved.manifest.changes()), ("increment", 2))?;
-    same("the defects that the save has not met", lock(&proxy.defects).len(), 0)?;
+    same("the defects that the save has not met", proxy.defects.lock().len(), 0)?;
     same("the partial files after an incremental backup", partial_files(&directory), vec![])?;
     sandbox.expect_backup("restoring after defective streams", &directory, &pairs).await?;
 

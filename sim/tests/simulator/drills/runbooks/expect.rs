@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use eraft_ops::inspect::{Finding, Inspection, Severity, inspect};
 use eraft_ops::{Connection, Error, ErrorKind, Event, Reporter};
 use madsim::time::Instant;
+use parking_lot::Mutex;
 
 use crate::drills::rig::Polling;
-use crate::drills::{Checked, contains, ensure, lock, ms, same, sleep_ms};
+use crate::drills::{Checked, contains, ensure, ms, same, sleep_ms};
 
 /// Anything that a runbook waits for happens within this time.
 pub(super) const WITHIN: Duration = Duration::from_secs(40);
@@ -64,22 +65,22 @@ impl Messages {
     pub(super) fn reporter(&self) -> Reporter {
         let (warnings, waits) = (self.warnings.clone(), self.waits.clone());
         Reporter::new(move |event| match event {
-            Event::Warning(text) => lock(&warnings).push(text.to_owned()),
-            Event::Waiting(text) => lock(&waits).push(text.to_owned()),
+            Event::Warning(text) => warnings.lock().push(text.to_owned()),
+            Event::Waiting(text) => waits.lock().push(text.to_owned()),
             _ => {}
         })
     }
 
     /// Requires `count` warnings since the last call, and returns their text.
     pub(super) fn warnings(&self, what: &str, count: usize) -> Checked<String> {
-        let warnings = std::mem::take(&mut *lock(&self.warnings));
+        let warnings = std::mem::take(&mut *self.warnings.lock());
         ensure(warnings.len() == count, || format!("{what}: expected {count} warnings, found {warnings:?}"))?;
         Ok(warnings.concat())
     }
 
     /// Requires that an operation has reported a wait for `subject` since the last call.
     pub(super) fn waited_for(&self, subject: &str) -> Checked {
-        contains("the progress reports", &std::mem::take(&mut *lock(&self.waits)).join("; "), subject)
+        contains("the progress reports", &std::mem::take(&mut *self.waits.lock()).join("; "), subject)
     }
 }
 

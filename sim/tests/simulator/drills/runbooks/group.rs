@@ -137,7 +137,7 @@ impl<'a> Group<'a> {
         launch.observer = node.host.clone();
         let host = node.host.clone();
         launch.on_replica =
-            Box::new(move |handle| *lock(&host.drain) = Some(drain_of(handle, Arc::default())));
+            Box::new(move |handle| *host.drain.lock() = Some(drain_of(handle, Arc::default())));
         node.process.replace(Some(launch.spawn(node.machine)));
     }
 
@@ -162,7 +162,7 @@ impl<'a> Group<'a> {
     pub(super) async fn stop(&self, id: u64) {
         let node = self.node(id);
         node.process.take();
-        *lock(&node.host.drain) = None;
+        *node.host.drain.lock() = None;
         node.machine.kill().await;
     }
 
@@ -246,6 +246,6 @@ impl<'a> Group<'a> {
     }
 
     pub(super) fn clear_conditions(&self) {
-        self.nodes.iter().for_each(|node| *lock(&node.host.condition) = None);
+        self.nodes.iter().for_each(|node| *node.host.condition.lock() = None);
     }
 }

@@ -1,9 +1,10 @@
 //! The process around a node in a sandbox. It reports on the node's machine, and drains the node.
 
 use std::future::ready;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use eraft_base::types::NodeId;
 use eraft_env::BoxFuture;
@@ -12,8 +13,6 @@ use eraft_node::observe::{Event, Observer};
 use eraft_node::process::Drain;
 use eraft_node::service::Controls;
 use eraft_proto::admin::{Process, ProfileReply, Setting, Status};
-
-use crate::drills::lock;
 
 /// The size of a host's disk, in bytes and in inodes.
 pub(super) const DISK_SIZE: u64 = 100 << 20;
@@ -43,7 +42,7 @@ impl Observer for Host {
             drained: self.is_drained.load(Ordering::Relaxed),
             ..Process::default()
         });
-        if let Some(condition) = &*lock(&self.condition) {
+        if let Some(condition) = &*self.condition.lock() {
             condition(status);
         }
     }
@@ -70,7 +69,7 @@ impl Controls for Host {
     }
 
     fn drain(&self, is_drained: bool) -> BoxFuture<Result<bool, String>> {
-        let Some(drain) = &*lock(&self.drain) else {
+        let Some(drain) = &*self.drain.lock() else {
             return Box::pin(ready(Err("the node is starting".to_owned())));
         };
         self.is_drained.store(is_drained, Ordering::Relaxed);

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use eraft_env::Env;
 use eraft_env::frames::{Joiner, Splitter};
@@ -13,6 +13,7 @@ use eraft_proto::backup::piece::Content;
 use eraft_proto::backup::{Frame, Piece, ReadRequest};
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
+use parking_lot::Mutex;
 use prost::Message as _;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status};
@@ -76,7 +77,7 @@ impl Proxy {
     }
 
     pub(super) fn add(&self, defect: Defect) {
-        lock(&self.defects).push_back(defect);
+        self.defects.lock().push_back(defect);
     }
 }
 
@@ -85,7 +86,7 @@ impl Backup for Proxy {
     type ReadStream = BoxStream<'static, Result<Frame, Status>>;
 
     async fn read(&self, request: Request<ReadRequest>) -> Reply<Self::ReadStream> {
-        let (mut request, defect) = (request.into_inner(), lock(&self.defects).pop_front());
+        let (mut request, defect) = (request.into_inner(), self.defects.lock().pop_front());
         if let Some(Defect::Request(change)) = defect {
             change(&mut request);
         }

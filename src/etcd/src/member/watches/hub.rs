@@ -1,16 +1,16 @@
 //! The streams and the watches of a member, and their queues.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::events::{Collector, Events, Queued};
 use super::filter::{Filter, Index};
 use super::replay::{Backlog, Lagging, Scanned, StreamId};
 use crate::error::Result;
-use crate::member::lock;
 use crate::mvcc::{Applied, layout};
 use crate::proto::pb;
 use eraft_base::mutants::{Mutants, mutate};
@@ -52,7 +52,7 @@ pub struct LargeRevision {
 impl LargeRevision {
     /// `view` is the state before the entry. `hub` is locked only briefly.
     pub fn new(hub: &Mutex<Hub>, view: &dyn View, applied: &Applied) -> Self {
-        let filters: Vec<Filter> = lock(hub).index.iter().map(|(filter, _)| filter.clone()).collect();
+        let filters: Vec<Filter> = hub.lock().index.iter().map(|(filter, _)| filter.clone()).collect();
         let mut index = Index::default();
         for filter in &filters {
             index.entry(filter);

@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 use super::events::Queued;
 use super::replay::{Step, StreamId};
 use crate::error::Result;
-use crate::member::{Member, lock};
+use crate::member::Member;
 use crate::proto::pb;
 
 /// A stream of watches, which end when it is dropped.
@@ -19,19 +19,19 @@ pub struct Subscription {
 
 impl Subscription {
     pub fn new(member: Arc<Member>) -> Self {
-        let (id, wake) = lock(&member.local.watches).open();
+        let (id, wake) = member.local.watches.lock().open();
         Self { member, id, wake }
     }
 
     pub async fn create(&self, request: pb::WatchCreateRequest) -> Result<()> {
         let local = self.member.local.clone();
         let id = self.id;
-        self.member.inspect(move |view| lock(&local.watches).create(view, id, request.clone())).await
+        self.member.inspect(move |view| local.watches.lock().create(view, id, request.clone())).await
     }
 
     /// Takes the responses that are ready.
     pub fn take(&self) -> Vec<Queued> {
-        lock(&self.member.local.watches).take(self.id)
+        self.member.local.watches.lock().take(self.id)
     }
 
     /// Waits until there may be responses. Cancel safe.
@@ -42,16 +42,16 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        lock(&self.member.local.watches).close(self.id);
+        self.member.local.watches.lock().close(self.id);
     }
 }
 
 impl Member {
     /// Brings the watches that are behind in sync. It never returns.
     pub(in crate::member) async fn replay(self: Arc<Self>) {
-        let has_backlog = lock(&self.local.watches).has_backlog.clone();
+        let has_backlog = self.local.watches.lock().has_backlog.clone();
         for number in 1..u64::MAX {
-            let backlog = lock(&self.local.watches).backlog();
+            let backlog = self.local.watches.lock().backlog();
             if backlog.watches.is_empty() {
                 has_backlog.notified().await;
                 continue;
@@ -62,7 +62,7 @@ impl Member {
             // A short last step runs in the event loop, where no write can slip in between the scan and the delivery.
             let stepped = self.read(move |view| {
                 let scanned = step.scan(view)?;
-                lock(&local.watches).deliver(&step.backlog, &scanned);
+                local.watches.lock().deliver(&step.backlog, &scanned);
                 Ok(())
             });
             if stepped.await.is_err() {

@@ -111,7 +111,7 @@ fn large_entry_needs_a_replay_only_for_watches_that_were_created_meanwhile() {
         }
         let mut state = before.clone();
         let applied = put(&mut state, 0);
-        let hub = std::sync::Mutex::new(hub);
+        let hub = parking_lot::Mutex::new(hub);
         let large = LargeRevision::new(&hub, &before, &applied);
         let mut hub = hub.into_inner().unwrap();
         if !is_early {

@@ -4,8 +4,9 @@
 //! so numbers outside the valid range are ignored to keep memory bounded.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use eraft_base::types::ShardId;
 use eraft_machine::ctrler::SHARDS_MAX;
@@ -54,7 +55,7 @@ impl Heat {
         if shard.0 >= SHARDS_MAX as u64 {
             return;
         }
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.lock();
         counts.at(time);
         let shard = counts.shards.entry(shard).or_default();
         shard.all += 1;
@@ -63,13 +64,13 @@ impl Heat {
 
     /// Returns the total number of requests for each shard.
     pub(super) fn in_all(&self) -> BTreeMap<ShardId, u64> {
-        let counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let counts = self.0.lock();
         counts.shards.iter().map(|(shard, counts)| (*shard, counts.all)).collect()
     }
 
     /// Estimates the requests for each shard in the last minute, assuming an even rate during the previous window.
     pub(super) fn of_late(&self, time: Duration) -> BTreeMap<ShardId, u64> {
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.lock();
         counts.at(time);
         let passed = (time.as_secs_f64() / OF_LATE.as_secs_f64()).fract();
         let of_late = |shard: &Shard| shard.now + (shard.before as f64 * (1.0 - passed)).round() as u64;

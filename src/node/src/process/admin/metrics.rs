@@ -12,9 +12,10 @@ mod peers;
 use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -384,7 +385,7 @@ impl Metrics {
     /// Returns all metrics as OpenMetrics text. `status` is `None` if the node is opening its stores or did not
     /// respond; the gauges that depend on it are then omitted.
     pub fn scrape(&self, status: Option<&Status>) -> String {
-        let _alone = self.scraping.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.scraping.lock();
         self.read_status(status);
         for (shard, requests) in self.vitals.heat.in_all() {
             let counter = self.shard_requests.get_or_create_owned(&vec![("shard", shard.to_string())]);
@@ -459,7 +460,7 @@ impl Metrics {
 
     fn count_roles(&self, raft: &Raft) {
         let (leader, term) = (raft.leader(), raft.hard().term.0);
-        let mut last = self.standing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.standing.lock();
         if raft.role().name() == "candidate" && last.stood_in < term {
             last.stood_in = term;
             self.elections.inc();

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rustix::fs::{StatVfs, statvfs};
 use tracing::level_filters::LevelFilter;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -79,7 +80,7 @@ impl Vitals {
 
     /// Records a leader change.
     pub(super) fn leader_came(&self) {
-        let mut leaders = self.leaders.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leaders = self.leaders.lock();
         leaders.truncate(LEADERS_MAX - 1);
         leaders.push_front(Instant::now());
     }
@@ -109,7 +110,7 @@ impl Vitals {
             certificate_ends_ms: self.certificate_ends_ms.load(Ordering::Relaxed),
             ..Process::default()
         };
-        let leaders = self.leaders.lock().unwrap_or_else(PoisonError::into_inner);
+        let leaders = self.leaders.lock();
         process.leaders_of_late = leaders.iter().filter(|came| came.elapsed() < OF_LATE).count() as u64;
         if let Ok(disk) = self.disk() {
             process.disk_free_bytes = disk.f_bavail * disk.f_frsize;

@@ -4,7 +4,9 @@
 //! They must not keep the directory locked.
 
 use std::future::ready;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 
 use eraft_storage::leveldb::LevelDbVolume;
 use eraft_storage::{BoxFuture, StorageError, Store, Volume};
@@ -21,12 +23,12 @@ impl ClosableVolume {
 
     /// Closes the volume. Blocks until its queued operations have finished.
     pub(super) fn close(&self) {
-        let volume = self.0.write().unwrap_or_else(PoisonError::into_inner).take();
+        let volume = self.0.write().take();
         drop(volume);
     }
 
     fn with<T: Send + 'static>(&self, operation: impl FnOnce(&LevelDbVolume) -> Pending<T>) -> Pending<T> {
-        match &*self.0.read().unwrap_or_else(PoisonError::into_inner) {
+        match &*self.0.read() {
             Some(volume) => operation(volume),
             None => Box::pin(ready(Err(StorageError::Closed("the node has stopped".to_owned())))),
         }
@@ -63,6 +65,6 @@ impl Volume for ClosableVolume {
     }
 
     fn free_bytes(&self) -> Option<u64> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).as_ref()?.free_bytes()
+        self.0.read().as_ref()?.free_bytes()
     }
 }

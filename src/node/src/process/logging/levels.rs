@@ -1,8 +1,9 @@
 //! The log filter, which can be changed at run time, either permanently or temporarily.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
 /// The components that a filter can name without a prefix: `raft=debug` means `eraft::raft=debug`.
@@ -80,7 +81,7 @@ impl Levels {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns the filter currently in effect.

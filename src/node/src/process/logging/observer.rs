@@ -1,9 +1,10 @@
 //! Logs a node's events: role and leader changes, snapshots, shutdown and slow requests.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tracing::Level;
 
 #[cfg(not(madsim))]
@@ -95,7 +96,7 @@ impl LogObserver {
     fn log_role(&self, node: NodeId, raft: &Raft) {
         let leader = raft.leader();
         let now = RoleState { role: raft.role().name(), term: raft.hard().term.0, leader };
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         if *last != Some(now) {
             *last = Some(now);
             #[cfg(not(madsim))]
@@ -191,7 +192,7 @@ impl Observer for LogObserver {
     }
 
     fn slow(&self, node: NodeId, request: &SlowRequest) {
-        let admitted = self.slow.lock().unwrap_or_else(PoisonError::into_inner).admit(Instant::now());
+        let admitted = self.slow.lock().admit(Instant::now());
         let Some(omitted) = admitted else { return };
         let SlowRequest { operation, code, total, spent, command, trace } = request;
         let Spent { queue, replicate, sync, apply } = *spent;

@@ -4,8 +4,9 @@
 //! records this event.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tracing::field::{Field, Visit};
 use tracing::instrument::WithSubscriber as _;
 use tracing::{Dispatch, Event, Level, Subscriber};
@@ -39,7 +40,7 @@ struct Recorder(Arc<Mutex<Rejection>>);
 
 impl<S: Subscriber> Layer<S> for Recorder {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        event.record(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        event.record(&mut *self.0.lock());
     }
 }
 
@@ -60,6 +61,6 @@ impl Rejections {
     /// Runs `export`, and returns its result with the rejection that it has reported.
     pub async fn during<T>(&self, export: impl Future<Output = T>) -> (T, Rejection) {
         let result = export.with_subscriber(self.subscriber.clone()).await;
-        (result, std::mem::take(&mut *self.last.lock().unwrap_or_else(PoisonError::into_inner)))
+        (result, std::mem::take(&mut *self.last.lock()))
     }
 }

@@ -1,7 +1,9 @@
 //! Logs and counts the callers that a node rejects.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::process::admin::Metrics;
 use eraft_env::caller::{Refusals, Why};
@@ -48,7 +50,7 @@ impl Refused {
 impl Refusals for Refused {
     fn refused(&self, who: &str, why: Why, reason: &str) {
         self.metrics.refused(name(why));
-        let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lines = self.lines.lock();
         if lines.since.elapsed() >= PERIOD {
             if lines.left_out > 0 {
                 tracing::warn!(target: "eraft::tls", "{} further rejections were not logged; eraft_refused_total counts all of them", lines.left_out);

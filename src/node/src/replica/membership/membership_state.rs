@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::core::inputs::{Input, ProbingInput, Silence, WithAnswers};
@@ -63,7 +64,7 @@ impl MembershipState {
 
     fn lock(&self) -> MutexGuard<'_, MembershipCore> {
         // A panic leaves nothing half done here, so the core can still be used.
-        self.core.lock().unwrap_or_else(PoisonError::into_inner)
+        self.core.lock()
     }
 
     /// Returns the core's decision on `input`, after performing its effects.

@@ -4,8 +4,8 @@
 //! value several times. The cache keeps all that one entry reads, and otherwise only a few small pairs.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use eraft_base::limits::Limit;
@@ -40,8 +40,7 @@ impl ReadCache {
 
     /// Returns the value that `key` had in `store` when it was first read through this cache.
     pub fn get(&self, store: &dyn View, key: &[u8]) -> Result<Option<Vec<u8>>, ViewError> {
-        let Cached { pairs, exceeds_limits } =
-            &mut *self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let Cached { pairs, exceeds_limits } = &mut *self.cached.lock();
         if let Some(value) = pairs.get(key) {
             return Ok(value.clone());
         }

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use eraft_env::timers::Moment;
 
@@ -36,7 +37,7 @@ impl RateLimiter {
 
     /// Whether `client` may make another request at the time `now`.
     pub(crate) fn allows(&self, client: &str, now: Moment) -> bool {
-        let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used = self.used.lock();
         if let Some(until) = used.until.get_mut(client) {
             let is_allowed = until.since(now) < BURST;
             if is_allowed {
@@ -74,7 +75,7 @@ mod tests {
         let begun = |first: usize, count: usize, seconds| {
             let now = Moment(Duration::from_secs(seconds));
             assert!((first..first + count).all(|client| rate_limiter.allows(&client.to_string(), now)));
-            rate_limiter.used.lock().unwrap().until.len()
+            rate_limiter.used.lock().until.len()
         };
         assert_eq!(begun(0, CLIENTS_MIN + 1, 0), CLIENTS_MIN + 1, "all have used up something");
         assert_eq!(begun(0, 1, 10), CLIENTS_MIN + 1, "the others are idle, and stay for now");

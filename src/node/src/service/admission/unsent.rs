@@ -6,10 +6,11 @@
 #![cfg_attr(madsim, allow(dead_code, reason = "simulated transports do not report what is unsent"))]
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use eraft_env::timers::{Clock, Moment};
@@ -83,7 +84,7 @@ impl Unsent {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Whether a response of `bytes` may be sent. Closes stalled connections if necessary.

@@ -4,11 +4,12 @@
 //! which then writes the responses a few at a time. Polling the calls together with the connection avoids the hand-overs
 //! between threads, and sends all responses that are ready in one write. Slow calls and most streams still get their own tasks.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Poll;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use parking_lot::{Mutex, MutexGuard};
 
 use eraft_env::BoxFuture;
 
@@ -24,7 +25,7 @@ struct Started {
 
 impl Executor {
     fn lock(&self) -> MutexGuard<'_, Started> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Classifies the request whose future is executed next. hyper executes that future directly after calling the service.

@@ -7,8 +7,8 @@
 use std::convert::Infallible;
 use std::future::{pending, poll_fn, ready};
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::AsyncReadExt as _;
 
 use super::handshake::Handshake;
@@ -153,7 +154,7 @@ fn placeholder(request: &Request<Incoming>) -> Vec<u8> {
 
 impl Shared {
     fn exchange(&self) -> MutexGuard<'_, Exchange> {
-        self.exchange.lock().unwrap_or_else(PoisonError::into_inner)
+        self.exchange.lock()
     }
 
     fn call(&self, request: Request<Incoming>) -> impl Future<Output = Result<Response, Infallible>> + Send {

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 /// The source of [`Signal`]s. Each signal has its own channel, because a connection polls its signal on every wake-up
@@ -31,7 +32,7 @@ pub(super) struct Trigger(pub Arc<Shutdown>);
 
 impl Shutdown {
     fn subscribers(&self) -> MutexGuard<'_, Subscribers> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn signal(self: &Arc<Self>) -> Signal {

@@ -4,9 +4,9 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytesize::ByteSize;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::observe::{Event, Observer};
@@ -53,7 +53,7 @@ impl RecordBytes {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<u64>> {
-        self.intervals.lock().unwrap_or_else(PoisonError::into_inner)
+        self.intervals.lock()
     }
 
     fn add(&self, record: &[u8]) {

@@ -3,7 +3,9 @@
 //! It holds a [`Cursor`], and never one of LevelDB's own snapshots. Those make compactions keep old versions, and LevelDB 1.22 can
 //! then undo a deletion, as `migrate::split_keys` explains.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::{Caching, Cursor, Database};
 #[cfg(feature = "mutants")]
@@ -35,7 +37,7 @@ impl Snapshot {
     /// Readers take turns, so `read` should be short, and must not read this snapshot again.
     pub fn read<T>(&self, read: impl FnOnce(&mut Cursor<'_>) -> T) -> T {
         // Every read starts with a seek, so a panic leaves nothing behind.
-        read(&mut self.cursor.lock().unwrap_or_else(PoisonError::into_inner))
+        read(&mut self.cursor.lock())
     }
 }
 

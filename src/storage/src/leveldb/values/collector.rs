@@ -9,11 +9,13 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle, Thread};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::appender::file_bytes;
 use super::compactor::{Backlog, Compactor, GarbageLimit, Sample};
@@ -122,7 +124,7 @@ impl Signals {
     }
 
     fn deleted(&self) -> MutexGuard<'_, Sample> {
-        self.deleted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.deleted.lock()
     }
 }
 

@@ -25,8 +25,9 @@ use std::io;
 use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 
+use parking_lot::{RwLock, RwLockReadGuard};
 use xxhash_rust::xxh3::xxh3_64;
 
 #[cfg(feature = "mutants")]
@@ -78,11 +79,11 @@ impl Values {
 
     /// No file is taken out of use while the returned guard exists.
     pub(super) fn pin(&self) -> RwLockReadGuard<'_, Pins> {
-        self.files.read().unwrap_or_else(PoisonError::into_inner)
+        self.files.read()
     }
 
     fn change_files<T>(&self, change: impl FnOnce(&mut BTreeMap<u64, Arc<()>>) -> T) -> T {
-        change(Arc::make_mut(&mut self.files.write().unwrap_or_else(PoisonError::into_inner)))
+        change(Arc::make_mut(&mut self.files.write()))
     }
 
     fn path(&self, file: u64) -> PathBuf {

@@ -2,7 +2,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::MetadataExt as _;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use super::{Pins, SUFFIX, Values};
 use crate::StorageError;
@@ -77,7 +77,7 @@ impl Values {
     /// durably changed. The truncation need not be durable.
     pub(super) fn truncate(&self, number: u64, length: u64) -> Result<(), StorageError> {
         // The lock waits for the reads in flight. Later reads and snapshots see the changed keys.
-        let is_unread = is_unpinned(&self.files.write().unwrap_or_else(PoisonError::into_inner), number);
+        let is_unread = is_unpinned(&self.files.write(), number);
         if !is_unread || !self.is_exclusive(number) {
             return Ok(());
         }

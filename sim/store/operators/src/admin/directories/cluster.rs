@@ -27,7 +27,7 @@ use madsim::time::sleep;
 use super::super::{Admin, FIRST_SEPARATE_DISK};
 use crate::disk::{DirectoryCopy, DiskSim};
 use crate::observer::logs;
-use crate::world::{faultless, lock};
+use crate::world::faultless;
 
 pub(super) const GROUP: GroupId = GroupId(100);
 /// Without faults, a request succeeds and a group settles within this time.
@@ -106,7 +106,7 @@ impl Cluster {
         let [.., high, low] = serial.to_be_bytes();
         let address = SocketAddr::from(([10, 1, high, low], 7000));
         let machine = self.admin.world.handle.create_node().name("separate").ip(address.ip()).build().id();
-        lock(&self.admin.world.machines).push(machine);
+        self.admin.world.machines.lock().push(machine);
         Node { service, id, address, machine, disk: NodeId(FIRST_SEPARATE_DISK + serial), data_lost: false }
     }
 

@@ -8,7 +8,7 @@
 //! - after the operator's consent, a group with the latest config serves the shards that it is not handing over.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,13 +25,13 @@ use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;
 use futures_util::future::join_all;
 use madsim::time::{Instant, sleep};
+use parking_lot::Mutex;
 
 use super::super::{Admin, Order, while_operator};
 use super::cluster::{Cluster, GROUP, PATIENCE};
 use crate::disk::DirectoryCopy;
 use crate::scenario::oracles::ADMIN_DIRECTORIES;
 use crate::scene::label::OPERATOR_ACTION;
-use crate::world::lock;
 
 const SHARDS: usize = 3;
 const GROUP_SIZES: [&[usize]; 4] = [&[1, 1], &[3, 1], &[1, 1, 1], &[3, 1, 1]];
@@ -133,7 +133,7 @@ fn key_in(shard: ShardId, serial: u64) -> Bytes {
 async fn write(client: &Client, key: Bytes, writes: &Writes) -> Result<(), String> {
     let begun = Instant::now();
     client.put(key.clone(), "written".into()).await.into_result()?;
-    lock(writes).insert(key, Write { begun, ended: Instant::now() });
+    writes.lock().insert(key, Write { begun, ended: Instant::now() });
     Ok(())
 }
 
@@ -294,7 +294,7 @@ impl Operator {
         }
         down.iter().for_each(|other| self.start(*other));
 
-        lock(&self.writes).retain(|key, write| {
+        self.writes.lock().retain(|key, write| {
             let shard = shard_of(key, SHARDS);
             let is_in_snapshots = write.ended < snapshots.at
                 && served.contains(&shard)
@@ -408,7 +408,7 @@ impl Operator {
             keys.extend(page.pairs.into_iter().map(|(key, _)| key));
             has_more = page.more;
         }
-        match lock(&self.writes).keys().find(|key| !keys.contains(*key)) {
+        match self.writes.lock().keys().find(|key| !keys.contains(*key)) {
             Some(key) => Err(format!(
                 "the acknowledged key \"{}\" of shard {} is missing, although the restore did not roll it back",
                 key.escape_ascii(),

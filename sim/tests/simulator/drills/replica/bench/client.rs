@@ -1,8 +1,8 @@
 //! A scripted client, which sends single requests on a stream and never retries them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use eraft_env::caller::Caller;
@@ -12,12 +12,12 @@ use eraft_node::replica::FORMAT_VERSION;
 use eraft_proto::kv::kv_server::Kv as _;
 use eraft_proto::kv::{self, RefusedReason, reply, request};
 use futures_util::StreamExt as _;
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::Node;
 use super::node::streaming;
-use crate::drills::lock;
 use crate::drills::rig::{Pending, settle};
 
 /// The outcome of a request, without its result.
@@ -70,7 +70,7 @@ impl Node {
             while let Some(frame) = frames.next().await {
                 let reply = joiner.join(frame?.payload).ok().flatten();
                 let reply = reply.and_then(|reply| kv::Reply::decode(reply).ok());
-                lock(&received).extend(reply.map(|reply| (reply.id, reply)));
+                received.lock().extend(reply.map(|reply| (reply.id, reply)));
             }
             Ok::<(), tonic::Status>(())
         };
@@ -108,12 +108,12 @@ impl Client {
 
     /// The outcome of the request `id`, if the node has replied.
     pub fn outcome(&self, id: u64) -> Option<Outcome> {
-        lock(&self.replies).get(&id).and_then(outcome_of)
+        self.replies.lock().get(&id).and_then(outcome_of)
     }
 
     /// The reply to the request `id`, if it is a refusal.
     pub fn refusal(&self, id: u64) -> Option<kv::Refused> {
-        match lock(&self.replies).get(&id)?.outcome.clone()? {
+        match self.replies.lock().get(&id)?.outcome.clone()? {
             reply::Outcome::Refused(refused) => Some(refused),
             _ => None,
         }

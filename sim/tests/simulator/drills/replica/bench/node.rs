@@ -1,7 +1,7 @@
 //! One process of the node under test, and the requests that a drill makes of it.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use eraft_raft::{Body, Entry, Payload};
 use futures_util::StreamExt as _;
 use futures_util::stream::poll_fn;
 use madsim::time::sleep;
+use parking_lot::MutexGuard;
 use prost::Message as _;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tonic::{Request, Streaming};

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use eraft_base::types::{NodeId, Term};
@@ -12,6 +12,7 @@ use eraft_proto::raft::raft_server::Raft as _;
 use eraft_proto::raft::snapshot_answer::Content as Answer;
 use eraft_proto::raft::snapshot_frame::Content;
 use futures_util::StreamExt as _;
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::mpsc::UnboundedSender;
 use xxhash_rust::xxh3::xxh3_64;
@@ -91,7 +92,7 @@ impl Incoming {
     }
 
     pub fn answer(&self) -> Option<Answer> {
-        lock(&self.answers).pop_front()
+        self.answers.lock().pop_front()
     }
 }
 
@@ -113,7 +114,7 @@ impl Node {
                         reason: status.message().into(),
                     })),
                 };
-                lock(&answers).extend(answer);
+                answers.lock().extend(answer);
             }
             Some(())
         });

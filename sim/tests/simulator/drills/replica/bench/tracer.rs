@@ -2,7 +2,9 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use eraft_env::spans::{self, Span, Tracer};
 
@@ -69,12 +71,12 @@ impl Spans {
 
     /// Sets whether a request without a parent span starts a trace.
     pub fn set_sampling(&self, samples: bool) {
-        lock(&self.collected).samples = samples;
+        self.collected.lock().samples = samples;
     }
 
     /// Returns the spans that have ended since the last call.
     pub fn take(&self) -> Vec<Span> {
-        std::mem::take(&mut lock(&self.collected).spans)
+        std::mem::take(&mut self.collected.lock().spans)
     }
 }
 

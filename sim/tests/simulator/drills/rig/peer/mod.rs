@@ -8,7 +8,7 @@ mod server;
 mod snapshot;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use eraft_base::types::Term;
@@ -18,10 +18,10 @@ use eraft_env::timers::Clock;
 use eraft_proto::raft as pb;
 use eraft_proto::raft::batch::Content;
 use eraft_raft::{Body, Message};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::rpc::{self, Method};
-use crate::drills::lock;
 pub use script::{Behavior, Conduct, Discovery, Received, Script, rejection_of};
 pub use snapshot::Outgoing;
 
@@ -58,7 +58,7 @@ impl Peer {
     }
 
     pub fn script(&self) -> MutexGuard<'_, Script> {
-        lock(&self.script)
+        self.script.lock()
     }
 
     pub fn hello(&self) -> pb::Hello {
@@ -80,12 +80,12 @@ impl Peer {
 
     /// Closes the peer's stream. Its next message opens a new one to `node`, with the current hello.
     pub fn reconnect(&self, node: SocketAddr) {
-        *lock(&self.outlet) = Outlet { node: Some(node), stream: None };
+        *self.outlet.lock() = Outlet { node: Some(node), stream: None };
     }
 
     /// Makes the peer send on a stream that the drill has opened, and never open one itself.
     pub fn set_stream(&self, stream: UnboundedSender<Bytes>) {
-        *lock(&self.outlet) = Outlet { node: None, stream: Some(stream) };
+        *self.outlet.lock() = Outlet { node: None, stream: Some(stream) };
     }
 
     /// Sends one batch of Raft messages to the node.
@@ -111,7 +111,7 @@ impl Peer {
 
     /// Returns the peer's stream to the node, and opens it if necessary.
     fn stream(&self) -> Option<UnboundedSender<Bytes>> {
-        let mut outlet = lock(&self.outlet);
+        let mut outlet = self.outlet.lock();
         let is_closed = outlet.stream.as_ref().is_none_or(UnboundedSender::is_closed);
         if let Some(node) = outlet.node.filter(|_| is_closed) {
             let (stream, frames) = rpc::frame_channel();

@@ -1,6 +1,5 @@
 //! A scripted peer's end of a snapshot stream that the node has opened.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +8,7 @@ use eraft_proto::raft as pb;
 use eraft_proto::raft::snapshot_answer::Content as Answer;
 use eraft_proto::raft::snapshot_frame::Content;
 use futures_util::StreamExt as _;
+use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::rpc;

@@ -1,9 +1,9 @@
 //! The histograms of the round-trip time to each peer.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
@@ -37,14 +37,14 @@ impl RoundTripTimes {
     }
 
     pub fn observe(&self, peer: NodeId, time: Duration) {
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         peers.insert(peer);
         self.seconds.get_or_create(&labels(peer)).observe(time.as_secs_f64());
     }
 
     /// Removes the series of the peers that are not among `members`.
     pub fn retain(&self, members: &[MemberStatus]) {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner).retain(|peer| {
+        self.peers.lock().retain(|peer| {
             let is_member = members.iter().any(|member| member.id == peer.0);
             if !is_member {
                 self.seconds.remove(&labels(*peer));

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::replica::Handle;
@@ -93,7 +93,7 @@ impl LiveMigration {
     }
 
     fn throttles(&self) -> MutexGuard<'_, BTreeMap<ShardId, Throttle>> {
-        self.throttles.lock().unwrap_or_else(PoisonError::into_inner)
+        self.throttles.lock()
     }
 
     /// Turns the first pull of a live copy into an ordinary one if this group cannot serve it, and applies the throttle

@@ -1,8 +1,9 @@
 //! Wakes a long poll when the one record that it waits for is written, so that other writes cost it nothing.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
 use eraft_base::types::ShardId;
@@ -23,7 +24,7 @@ pub(super) struct Signal {
 
 impl Signals {
     fn lock(&self) -> MutexGuard<'_, Subscribed> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Subscribes to the next write to `key`, which must be that of an event or of a waiter.

@@ -4,10 +4,11 @@
 //! Prepares proceed in the order of their arrival, so shared locks cannot starve a writer. Plain requests take no locks, and go first.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use eraft_base::limits::Limit;
@@ -111,7 +112,7 @@ impl Queue {
 
 impl Waits {
     fn lock(&self) -> MutexGuard<'_, Queues> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queues.lock()
     }
 
     /// Changes a queue, and then admits the requests that can proceed. `change` also gets a unique number.
