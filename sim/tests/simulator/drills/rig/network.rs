@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 
 use super::{Outgoing, Peer, rpc};
-use crate::drills::{lock, sleep_ms};
+use crate::drills::sleep_ms;
 
 /// The time that a frame takes to reach a slow member.
 const SLOW_MS: u64 = 40;

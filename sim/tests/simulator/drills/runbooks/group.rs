@@ -20,7 +20,7 @@ use super::expect::{Succeeds as _, WITHIN, until};
 use super::host::Host;
 use super::sandbox::Sandbox;
 use crate::drills::rig::{Core, Disk, Launch, Machine, Network, Process, Program};
-use crate::drills::{Checked, lock, ms};
+use crate::drills::{Checked, ms};
 
 pub(super) struct Node {
     pub machine: Machine,
@@ -242,7 +242,7 @@ impl<'a> Group<'a> {
 
     /// Lets `condition` change every status of a node, in place of any earlier condition.
     pub(super) fn set_condition(&self, id: u64, condition: impl Fn(&mut Status) + Send + 'static) {
-        *lock(&self.node(id).host.condition) = Some(Box::new(condition));
+        *self.node(id).host.condition.lock() = Some(Box::new(condition));
     }
 
     pub(super) fn clear_conditions(&self) {

@@ -17,7 +17,7 @@ use super::group::Group;
 use super::sandbox::Sandbox;
 use super::stub::Stub;
 use crate::drills::rig::Behavior;
-use crate::drills::{Checked, ensure, lock, same};
+use crate::drills::{Checked, ensure, same};
 
 pub(super) async fn run(sandbox: &Sandbox) -> Checked {
     let group = Group::kv(sandbox, 3, 0);
@@ -66,7 +66,7 @@ async fn drains(sandbox: &Sandbox, group: &Group<'_>) -> Checked {
     drain(&connection, NodeId(id)).await.fails("draining a paused node", Unavailable)?;
     group.node(id).machine.resume();
     undrain(&connection, NodeId(id)).await.succeeds("ending a drain that may have begun")?;
-    *lock(&group.node(id).host.drain) = None;
+    *group.node(id).host.drain.lock() = None;
     drain(&connection, NodeId(id)).await.fails("draining a starting node", Refused)?;
 
     let alone = Group::kv(sandbox, 1, 0);

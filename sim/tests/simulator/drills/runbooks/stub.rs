@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status};
 
 use super::sandbox::Sandbox;
 use crate::drills::rig::{Behavior, Peer};
-use crate::drills::{lock, sleep_ms};
+use crate::drills::sleep_ms;
 
 type Reply<T> = Result<Response<T>, Status>;
 

@@ -20,8 +20,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::directory::{Pairs, state_record};
 use super::node::streaming;
 use super::{Bench, N2, Node, at, content_of};
+use crate::drills::ms;
 use crate::drills::rig::{Outgoing, settle, until};
-use crate::drills::{lock, ms};
 
 /// The checksum of a chunk, as proto/raft.proto defines it.
 pub fn checksum(pairs: &[pb::KeyValue]) -> u64 {

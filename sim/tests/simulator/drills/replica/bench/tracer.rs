@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use eraft_env::spans::{self, Span, Tracer};
 
 use super::Bench;
-use crate::drills::lock;
 
 #[derive(Default)]
 struct Collected {
@@ -28,7 +27,7 @@ fn with_collector<T>(action: impl FnOnce(&mut Collected) -> T) -> Option<T> {
     COLLECTORS.with_borrow(|collectors| {
         // The last spans of a run may end outside of any machine, when no collector is left.
         let machine = (!collectors.is_empty()).then(madsim::plugin::node)?;
-        Some(action(&mut lock(collectors.get(&machine)?)))
+        Some(action(&mut collectors.get(&machine)?.lock()))
     })
 }
 
