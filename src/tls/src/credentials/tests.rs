@@ -93,7 +93,7 @@ impl Directory {
 
 /// Reloads the files at `now`, and checks that they are in use afterwards exactly if that succeeded.
 fn reload(credentials: &Credentials, now: SystemTime) -> Result<(), String> {
-    let mut state = credentials.state.lock().unwrap();
+    let mut state = credentials.state.lock();
     let before = state.loaded.clone();
     let result = credentials.reload(&mut state, now);
     assert_eq!(Arc::ptr_eq(&before, &state.loaded), result.is_err(), "{result:?}");

@@ -113,7 +113,7 @@ fn large_entry_needs_a_replay_only_for_watches_that_were_created_meanwhile() {
         let applied = put(&mut state, 0);
         let hub = parking_lot::Mutex::new(hub);
         let large = LargeRevision::new(&hub, &before, &applied);
-        let mut hub = hub.into_inner().unwrap();
+        let mut hub = hub.into_inner();
         if !is_early {
             watch_in_sync(&mut hub);
         }

@@ -33,7 +33,7 @@ impl ReadCache {
     /// Lifts the limits while an entry is applied, or restores them.
     pub fn set_applying(&mut self, is_applying: bool) {
         self.is_applying = is_applying;
-        if self.cached.get_mut().is_ok_and(|cached| cached.exceeds_limits) {
+        if self.cached.get_mut().exceeds_limits {
             self.cached = Mutex::default();
         }
     }

@@ -26,7 +26,7 @@ impl Outgoing {
 
     /// Returns the next frame, unless the stream ends or is silent for `within`.
     pub async fn next(&mut self, within: Duration) -> Option<Content> {
-        let frames = self.frames.get_mut().ok()?;
+        let frames = self.frames.get_mut();
         let frame = madsim::time::timeout(within, frames.next()).await.ok()??.ok()?;
         rpc::decode::<pb::SnapshotFrame>(frame)?.content
     }
