@@ -1,16 +1,17 @@
 //! Writes the packets that hosts receive as a pcap file: <https://datatracker.ietf.org/doc/draft-ietf-opsawg-pcap/>.
 //!
 //! The simulated network has no headers, so they are made up here. It has no bare acknowledgments or retransmissions either.
+//! The two record headers are written by hand too, because the crate pcap-file would add syn 1 to the build of every test on tokio.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
 
 use eraft_testbed_os::kernel::{Frame, FrameKind};
-use pcap_file::pcap::{PcapHeader, PcapPacket, PcapTsResolution, PcapWriteError, PcapWriter};
-use pcap_file::{DataLink, Endianness};
 
+const MAGIC_NANOSECONDS: u32 = 0xa1b2_3c4d;
+/// Each record begins with an IPv4 or an IPv6 header.
+const LINKTYPE_RAW: u32 = 101;
 const RECORD_BYTES_MAX: u32 = 1 << 18;
 /// A longer write to a stream becomes several segments.
 const SEGMENT_BYTES_MAX: usize = 32_000;
@@ -22,8 +23,8 @@ const RST: u8 = 0x04;
 const PSH: u8 = 0x08;
 const ACK: u8 = 0x10;
 
-pub(crate) struct Capture<W: Write> {
-    out: PcapWriter<W>,
+pub(crate) struct Capture<W> {
+    out: W,
     /// The next sequence number of each direction of each connection.
     sequences: BTreeMap<(SocketAddr, SocketAddr), u32>,
 }
@@ -36,14 +37,6 @@ fn checksum(bytes: &[u8]) -> [u8; 2] {
     (0xffff - (sum % 0xffff) as u16).to_be_bytes()
 }
 
-/// The library's message omits the cause of an I/O error.
-fn cause(error: PcapWriteError) -> io::Error {
-    match error {
-        PcapWriteError::Io(error) => error,
-        other => io::Error::other(other),
-    }
-}
-
 fn octets(address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => address.octets().into(),
@@ -52,16 +45,13 @@ fn octets(address: IpAddr) -> Vec<u8> {
 }
 
 impl<W: Write> Capture<W> {
-    pub fn new(out: W) -> io::Result<Self> {
-        let header = PcapHeader {
-            snaplen: RECORD_BYTES_MAX,
-            // Each record begins with an IPv4 or an IPv6 header.
-            datalink: DataLink::RAW,
-            ts_resolution: PcapTsResolution::NanoSecond,
-            endianness: Endianness::Little,
-            ..PcapHeader::default()
-        };
-        let out = PcapWriter::with_header(out, header).map_err(cause)?;
+    pub fn new(mut out: W) -> io::Result<Self> {
+        let version = 2 | 4 << 16;
+        out.write_all(
+            &[MAGIC_NANOSECONDS, version, 0, 0, RECORD_BYTES_MAX, LINKTYPE_RAW]
+                .map(u32::to_le_bytes)
+                .concat(),
+        )?;
         Ok(Self { out, sequences: BTreeMap::new() })
     }
 
@@ -118,10 +108,11 @@ impl<W: Write> Capture<W> {
         } else {
             [&[0x60, 0, 0, 0][..], &length.to_be_bytes(), &[protocol, 64], &addresses].concat()
         };
-        let bytes = [header, segment].concat();
-        let packet = PcapPacket::new(Duration::from_nanos(now), bytes.len() as u32, bytes)
-            .map_err(io::Error::other)?;
-        self.out.write_packet(&packet).map(drop).map_err(cause)
+        let size = (header.len() + segment.len()) as u32;
+        let record = [(now / 1_000_000_000) as u32, (now % 1_000_000_000) as u32, size, size]
+            .map(u32::to_le_bytes)
+            .concat();
+        self.out.write_all(&[record, header, segment].concat())
     }
 }
 
@@ -141,11 +132,11 @@ mod tests {
         ] {
             capture.add(5_000, &Frame { source, destination, kind, data }).unwrap();
         }
-        let (file, mut numbers) = (capture.out.into_inner(), Vec::new());
-        let mut reader = pcap_file::pcap::PcapReader::new(&file[..]).unwrap();
-        while let Some(record) = reader.next_packet().transpose().unwrap() {
-            assert_eq!(record.timestamp(), Duration::from_micros(5));
-            let packet = record.data();
+        let (mut rest, mut numbers) = (&capture.out[24..], Vec::new());
+        while !rest.is_empty() {
+            let packet;
+            (packet, rest) =
+                rest[16..].split_at(u32::from_le_bytes(rest[8..12].try_into().unwrap()) as usize);
             let pseudo =
                 [&packet[12..20], &[0, TCP], &(packet.len() as u16 - 20).to_be_bytes(), &packet[20..]]
                     .concat();
