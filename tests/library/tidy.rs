@@ -155,7 +155,7 @@ const CHECKER_LAYERS: Layers = &[
     &["engine", "partition", "evidence"],
     &["check"],
     &["verify", "online", "picture", "recorder", "transactions"],
-    &["read", "generate"],
+    &["read", "generate", "internal"],
     &["args", "times", "output", "main"],
 ];
 

@@ -197,7 +197,7 @@ fn unsupported_file_error_names_its_type() {
     for (text, message) in [
         ("{:valid? true}", "check history.edn"),
         (r#"{"valid?": true}"#, "check history.edn"),
-        ("JEPSEN\u{0}\u{0}", "check history.edn"),
+        ("JEPSEN\u{0}\u{0}", "pass a history such as history.edn"),
         (r#"[{"type":"invoke","process":0,"f":"txn","value":[["r",1,null],["r",2,null]]}]"#, "--consistency"),
         (r#"{"type":"invoke","process":"client a","f":"read"}"#, "expected a process number"),
         ("{:type :invoke, :process 0, :f :drain, :value nil}", "record one :dequeue for each"),
