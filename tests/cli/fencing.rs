@@ -314,13 +314,18 @@ fn removed_member_that_still_runs_confirms_no_restored_group() {
     let ctrlers = &ctrler.cluster();
     let [mut old, new] = [("100", 3), ("101", 1)]
         .map(|(gid, size)| Group::started("shard", size, db.path(), &["--gid", gid, "--ctrlers", ctrlers]));
-    let must = |arguments: &[&str]| assert_eq!(ask(arguments, "--ctrlers", ctrlers).code, Some(0));
+    let must = |arguments: &[&str]| {
+        let said = ask(arguments, "--ctrlers", ctrlers);
+        assert_eq!(said.code, Some(0), "{said:?}");
+    };
     must(&["join", &format!("100={}", old.cluster())]);
     must(&["put", "k", "old"]);
     await_status(ctrlers, |nodes| serves(nodes, 100, 10));
     (1..=2).for_each(|id| old.shut_down(id));
     copy(&db.path().join("g100"), snapshot.path());
     (1..=2).for_each(|id| old.start(id));
+    // The leader refuses a removal until it has heard from the remaining members.
+    await_caught_up(&old.cluster());
 
     must(&["member", "remove", "3", "--cluster", &old.cluster()]);
     must(&["join", &format!("101={}", new.cluster())]);
