@@ -65,7 +65,7 @@ fn hold_drill_catches_a_hold_that_is_ignored_lost_or_never_ends() {
     use hold::Holder::{Follower, Leader};
     for (mutant, holder, when) in [
         (MutantId::UpgradeHoldIgnored, Leader, "after the last member's upgrade"),
-        (MutantId::UpgradeHoldNotDurable, Leader, "after a restart without the flag"),
+        (MutantId::UpgradeHoldNotDurable, Follower, "after a restart without the flag"),
         (MutantId::UpgradeHoldNotShared, Follower, "after a restart without the flag"),
         (MutantId::UpgradeHeldAfterFinish, Leader, "after the finish"),
     ] {
