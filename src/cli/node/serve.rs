@@ -178,6 +178,7 @@ pub(crate) struct NodeArgs {
     cluster_id: String,
     /// Base data directory, which several nodes can share. Data is stored in DIR/n<ID> (kv), DIR/ctrler/n<ID> (ctrler)
     /// or DIR/g<GID>/n<ID> (shard).
+    #[allow(rustdoc::invalid_html_tags, reason = "this is the help text")]
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DB)]
     db: PathBuf,
     /// HTTP address for /metrics, /livez and /readyz. These endpoints are read-only and expose no keys or values.

@@ -1,4 +1,4 @@
-//! A model of group bootstrap that runs the production code in [`eraft_raft::founding`].
+//! A model of group bootstrap that runs the production code in [`eraft_raft::bootstrap`].
 //!
 //! Nodes with empty data directories poll each other for their group. Replies may be delayed or lost, and at
 //! any moment a node may restart, possibly with a new disk. As in production, a node has at most one request
