@@ -325,7 +325,7 @@ fn removed_member_that_still_runs_confirms_no_restored_group() {
     copy(&db.path().join("g100"), snapshot.path());
     (1..=2).for_each(|id| old.start(id));
     // The leader refuses a removal until it has heard from the remaining members.
-    await_caught_up(&old.cluster());
+    await_status(ctrlers, |nodes| nodes.iter().all(|node| node["lag"] == 0));
 
     must(&["member", "remove", "3", "--cluster", &old.cluster()]);
     must(&["join", &format!("101={}", new.cluster())]);

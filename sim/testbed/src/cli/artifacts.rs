@@ -26,7 +26,8 @@ use crate::recording::environment::Environment;
 use crate::recording::observer::describe;
 use crate::recording::outcome::{Events, Outcome, hide_secrets_in, is_cut_short};
 use crate::recording::story;
-use crate::{secrets, stored};
+use crate::secrets;
+use crate::stored;
 
 const SHRINK_RUNS_MAX: u64 = 10_000;
 

@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use crate::plan::Plan;
 use crate::recording::environment::Environment;
 use crate::recording::outcome::{Events, Outcome};
-use crate::{secrets, stored};
+use crate::secrets;
+use crate::stored;
 
 const FORMAT: &str = "eraft-testbed 1";
 
