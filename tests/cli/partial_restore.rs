@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::http::call;
 use crate::shell::{Shell, blocks};
-use crate::support::{Said, Single, addresses, kill, run, run_with_input};
+use crate::support::{Said, Single, addresses, kill, run, run_with_input, wait_for};
 
 /// A node whose commands run in a directory of their own.
 struct Site {
@@ -181,4 +181,18 @@ fn procedure_for_keys_deleted_by_mistake_works_as_documented() {
     let said = Shell::start(site.home.path(), &script).until_over(site.home.path(), Duration::from_secs(60));
     assert!(said.contains("would restore 1 keys") && said.contains("; kept 1 existing keys"), "{said}");
     site.run("scan").printed("orders/1\told\norders/2\tnew\nusers/1\tnew\n");
+}
+
+#[test]
+#[ignore = "slow"]
+fn restore_of_a_directory_ignores_earlier_keys_that_have_expired() {
+    let site = Site::start();
+    site.succeed(&["put config old", "put session old --ttl 5s", "backup save backups"]);
+    wait_for("the key expires", || (site.run("get session").code != Some(0)).then_some(()));
+    // A backup's deadline is later than the cluster's by the time that its first reply has taken.
+    std::thread::sleep(Duration::from_secs(1));
+    site.succeed(&["backup save backups"]);
+    let restore = "backup restore backups --missing-only --prefix config --prefix session";
+    site.succeed(&[restore]);
+    site.run(&format!("{restore} --restart-ttl")).failed(1, &["but an earlier one does"]);
 }

@@ -10,13 +10,14 @@ use super::reader::Backup;
 use super::selection::Selection;
 use crate::Error;
 
-/// Returns the newest backup in `directory` that has a selected key, unless that is `latest`.
+/// Returns the newest backup in `directory` that `would_restore` a selected key, unless `latest` has one.
 pub(super) fn with_keys(
     directory: &Path,
     latest: &Chain,
     selection: &Selection,
+    would_restore: impl Fn(&Chain) -> Result<bool, Error>,
 ) -> Result<Option<PathBuf>, Error> {
-    if has_key(latest, selection)? {
+    if selects_any(latest.shards().flat_map(|shard| latest.state(shard)), selection)? {
         return Ok(None);
     }
     // The IDs of the backups that are known to have no such key.
@@ -24,7 +25,7 @@ pub(super) fn with_keys(
     // A corrupt backup is no alternative, and must not prevent the restore of an intact one.
     for backup in chain::backups(directory)?.iter().rev().filter_map(|path| Backup::open(path).ok()) {
         if !lacking.contains(&backup.manifest.id) {
-            match Chain::open(&backup.path).and_then(|chain| has_key(&chain, selection)) {
+            match Chain::open(&backup.path).and_then(|chain| would_restore(&chain)) {
                 Ok(true) => return Ok(Some(backup.path)),
                 Ok(false) => {}
                 Err(_) => continue,
@@ -39,10 +40,6 @@ pub(super) fn with_keys(
         }
     }
     Ok(None)
-}
-
-fn has_key(chain: &Chain, selection: &Selection) -> Result<bool, Error> {
-    selects_any(chain.shards().flat_map(|shard| chain.state(shard)), selection)
 }
 
 fn selects_any(

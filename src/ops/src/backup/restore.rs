@@ -414,8 +414,18 @@ impl Checks<'_> {
 
     /// Checks that no earlier backup in the directory has keys of a prefix, or of the shards, for which the `latest` has none.
     fn check_selected_keys(&self, latest: &Chain, selection: &Selection) -> Result<(), Error> {
+        let now_ms = self.connection.surroundings.clock.wall_ms();
         for (part, key) in selection.parts() {
-            if let Some(earlier) = earlier::with_keys(self.path, latest, &part)? {
+            let would_restore = |chain: &Chain| {
+                for saved in Interleaved::new(chain) {
+                    let entry = saved?.entry(self.options.deadlines, now_ms);
+                    if part.contains(&entry.key) && !entry.lifetime.has_ended(now_ms) {
+                        return Ok(true);
+                    }
+                }
+                Ok(false)
+            };
+            if let Some(earlier) = earlier::with_keys(self.path, latest, &part, would_restore)? {
                 let message = format!(
                     "restore: refused: the latest backup, {}, has no {key}, but an earlier one does; to restore from that one, pass \
                      {} instead of the directory",
