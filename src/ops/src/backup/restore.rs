@@ -416,15 +416,10 @@ impl Checks<'_> {
     fn check_selected_keys(&self, latest: &Chain, selection: &Selection) -> Result<(), Error> {
         let now_ms = self.connection.surroundings.clock.wall_ms();
         for (part, key) in selection.parts() {
-            let would_restore = |chain: &Chain| {
-                for saved in Interleaved::new(chain) {
-                    let entry = saved?.entry(self.options.deadlines, now_ms);
-                    if part.contains(&entry.key) && !entry.lifetime.has_ended(now_ms) {
-                        return Ok(true);
-                    }
-                }
-                Ok(false)
+            let is_restored = |saved: &SavedKey| {
+                part.contains(&saved.key) && !saved.lifetime(self.options.deadlines, now_ms).has_ended(now_ms)
             };
+            let would_restore = |chain: &Chain| Ok(find_key(chain, is_restored)?.is_some());
             if let Some(earlier) = earlier::with_keys(self.path, latest, &part, would_restore)? {
                 let message = format!(
                     "restore: refused: the latest backup, {}, has no {key}, but an earlier one does; to restore from that one, pass \
@@ -445,20 +440,18 @@ impl Checks<'_> {
         if self.options.deadlines != Deadlines::Keep || read_ms <= now_ms + CLOCK_SKEW_MAX_MS {
             return Ok(());
         }
-        for saved in Interleaved::new(chain) {
-            let saved = saved?;
-            if saved.ttl_ms != 0 && selection.contains(&saved.key) {
-                let message = format!(
-                    "restore: refused: the backup was saved at {}, but this machine's clock shows {}, so it is unknown whether keys \
-                     such as {} have expired; correct the clock, or add --restart-ttl to give them the time that they had left",
-                    time(read_ms.min(YEAR_9999_MS)),
-                    time(now_ms),
-                    shown(&saved.key)
-                );
-                return Err(Error::new(ErrorKind::Refused, message));
-            }
-        }
-        Ok(())
+        let Some(saved) = find_key(chain, |saved| saved.ttl_ms != 0 && selection.contains(&saved.key))?
+        else {
+            return Ok(());
+        };
+        let message = format!(
+            "restore: refused: the backup was saved at {}, but this machine's clock shows {}, so it is unknown whether keys \
+             such as {} have expired; correct the clock, or add --restart-ttl to give them the time that they had left",
+            time(read_ms.min(YEAR_9999_MS)),
+            time(now_ms),
+            shown(&saved.key)
+        );
+        Err(Error::new(ErrorKind::Refused, message))
     }
 
     /// Checks that the cluster is empty for a new restore, and not empty for a resumed one.
@@ -588,15 +581,23 @@ struct SavedKey {
 }
 
 impl SavedKey {
-    fn entry(self, deadlines: Deadlines, now_ms: u64) -> Entry {
-        let lifetime = match (deadlines, self.ttl_ms) {
+    fn lifetime(&self, deadlines: Deadlines, now_ms: u64) -> Lifetime {
+        match (deadlines, self.ttl_ms) {
             (Deadlines::Drop, _) | (_, 0) => Lifetime::Permanent,
             (Deadlines::Restart, ttl_ms) => Lifetime::For(ttl_ms),
             // A clock that is slightly behind that of the save must not prolong the key's life beyond the time that it had left.
             (Deadlines::Keep, ttl_ms) => Lifetime::Until(self.read_ms.min(now_ms).saturating_add(ttl_ms)),
-        };
-        Entry { key: self.key, value: self.value, lifetime }
+        }
     }
+
+    fn entry(self, deadlines: Deadlines, now_ms: u64) -> Entry {
+        Entry { lifetime: self.lifetime(deadlines, now_ms), key: self.key, value: self.value }
+    }
+}
+
+/// Returns the first key of `chain` that `is_wanted`.
+fn find_key(chain: &Chain, is_wanted: impl Fn(&SavedKey) -> bool) -> Result<Option<SavedKey>, Error> {
+    Interleaved::new(chain).find(|saved| saved.as_ref().map_or(true, &is_wanted)).transpose()
 }
 
 /// Iterates over the pairs of all shards, alternating between several shards in a deterministic order.
