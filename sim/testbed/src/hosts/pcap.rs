@@ -134,6 +134,7 @@ mod tests {
         }
         let (mut rest, mut numbers) = (&capture.out[24..], Vec::new());
         while !rest.is_empty() {
+            assert_eq!(rest[..8], [0, 5_000].map(u32::to_le_bytes).concat(), "seconds and nanoseconds");
             let packet;
             (packet, rest) =
                 rest[16..].split_at(u32::from_le_bytes(rest[8..12].try_into().unwrap()) as usize);
