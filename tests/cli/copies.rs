@@ -3,11 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::support::{Said, Server, addresses, eraft, free_ports, http, run, serve, serve_as, wait_until};
-
-fn copy(from: &Path, to: &Path) {
-    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
-}
+use crate::support::{
+    Said, Server, addresses, copy, eraft, free_ports, http, run, serve, serve_as, wait_until,
+};
 
 fn ask(endpoints: &str, arguments: &[&str]) -> Said {
     run(eraft().args(arguments).args(["--endpoints", endpoints]))

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::common::status_at;
 use crate::http::call;
-use crate::support::{Said, Server, addresses, eraft, free_ports, kill, run, serve_as, wait_until};
+use crate::support::{Said, Server, addresses, copy, eraft, free_ports, kill, run, serve_as, wait_until};
 
 /// A group of real nodes on consecutive ports.
 pub struct Group {
@@ -304,10 +304,10 @@ fn copy_of_a_sole_voter_warns_if_its_original_starts_later() {
 #[ignore = "slow"]
 fn removed_member_that_still_runs_confirms_no_restored_group() {
     let (db, snapshot) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let copy = |from: &Path, to: &Path| {
+    let replace_disks = |from: &Path, to: &Path| {
         for node in ["n1", "n2"] {
             let _ = std::fs::remove_dir_all(to.join(node));
-            assert!(Command::new("cp").arg("-a").arg(from.join(node)).arg(to).status().unwrap().success());
+            copy(&from.join(node), to);
         }
     };
     let mut ctrler = Group::started("ctrler", 1, db.path(), &[]);
@@ -322,7 +322,7 @@ fn removed_member_that_still_runs_confirms_no_restored_group() {
     must(&["put", "k", "old"]);
     await_status(ctrlers, |nodes| serves(nodes, 100, 10));
     (1..=2).for_each(|id| old.shut_down(id));
-    copy(&db.path().join("g100"), snapshot.path());
+    replace_disks(&db.path().join("g100"), snapshot.path());
     (1..=2).for_each(|id| old.start(id));
     // The leader refuses a removal until it has heard from the remaining members.
     await_status(ctrlers, |nodes| nodes.iter().all(|node| node["lag"] == 0));
@@ -339,7 +339,7 @@ fn removed_member_that_still_runs_confirms_no_restored_group() {
     });
     ctrler.shut_down(1);
     (1..=2).for_each(|id| old.shut_down(id));
-    copy(snapshot.path(), &db.path().join("g100"));
+    replace_disks(snapshot.path(), &db.path().join("g100"));
     (1..=2).for_each(|id| old.start(id));
     // The gateway retries for 10 s, which is enough for an election and a confirmation.
     assert_eq!(call(old.port, "GET /v1/kv/k", &[], "").status, 503);

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::support::{Said, Server, addresses, eraft, free_ports, run, serve_as, wait_until};
+use crate::support::{Said, Server, addresses, copy, eraft, free_ports, run, serve_as, wait_until};
 
 fn start(service: &str, address: &str, db: &Path, flags: &[&str]) -> Server {
     Server::start(serve_as(service, 1, address, db).args(["--log-level", "off"]).args(flags)).0
@@ -180,19 +180,6 @@ fn a_group_without_its_disks_waits_for_them_or_for_its_operator() {
     drop(node);
     let _node = group_on("empty", &["--data-lost"]);
     say(&ctrler, &["get", "a", "--timeout", "30s"]).failed(1, &["no such key"]);
-}
-
-fn copy(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).unwrap();
-    for entry in std::fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let to = to.join(entry.file_name());
-        if entry.file_type().unwrap().is_dir() {
-            copy(&entry.path(), &to);
-        } else {
-            std::fs::copy(entry.path(), to).unwrap();
-        }
-    }
 }
 
 /// Clients that do not reach the new owner would read old values there, and lose their writes.

@@ -147,6 +147,11 @@ impl Server {
     }
 }
 
+/// Copies a directory with its modes and times, as a disk snapshot does.
+pub fn copy(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+}
+
 pub fn kill(pid: u32, signal: i32) {
     // SAFETY: kill has no preconditions; the process is a child, or a child's child, that was not waited for.
     unsafe { libc::kill(pid.cast_signed(), signal) };
