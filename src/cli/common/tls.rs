@@ -149,7 +149,7 @@ impl NodeTls {
 pub(crate) fn exposed(listen: SocketAddr, exposure: Exposure, holder: Option<(&str, &str)>) -> Failure {
     let (name, address) = holder.unwrap_or(("NODE", "HOST"));
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-    let is_unknown = host == "HOST" || host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+    let is_unknown = holder.is_none() || host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
     let host = if is_unknown { "HOST" } else { host };
     let node_hint =
         if holder.is_none() { ", and NODE is the node's name, such as n1 or g100/n1" } else { "" };

@@ -77,8 +77,7 @@ impl GatewayArgs {
     pub(crate) async fn run(mut self, output: Output) -> Result<(), Failure> {
         let tls = self.tls.files()?;
         if let Some(exposure) = tls.policy().exposure_of_gateway(self.listen) {
-            let address =
-                if self.listen.ip().is_unspecified() { "HOST".to_owned() } else { self.listen.to_string() };
+            let address = self.listen.to_string();
             return Err(exposed(self.listen, exposure, Some((CERTIFICATE_NAME, &address))));
         }
         let credentials = tls.load()?;
