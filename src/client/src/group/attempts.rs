@@ -34,7 +34,8 @@ const HASTE: u32 = 32;
 /// The most bytes of a request. The connection adds its id.
 const REQUEST_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 16;
 
-const PAUSED: &str = "the write or its connection is older than a pause or suspension of the process, so the cluster may have forgotten its idempotency key";
+const PAUSED: &str = "the process was paused or suspended after it had received this write or its connection, so the cluster may have \
+                      forgotten the idempotency key; if the write is less than ten minutes old, send it again on a new connection";
 
 /// The result of one attempt.
 #[allow(
