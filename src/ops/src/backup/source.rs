@@ -1,6 +1,6 @@
 //! Streams a point-in-time copy of the user keys from the leader of a group.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -40,8 +40,9 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Finds the leader among `nodes` and sends it `request`, retrying for up to `patience`. Skips the leaders of other groups than
-    /// the `recorded` one, such as members that a forced recovery has replaced.
+    /// Finds the leader among `nodes` and sends it `request`, retrying for up to `patience`. Each node gets one attempt even after
+    /// that, because a silent minority may have used up the time. Skips the leaders of other groups than the `recorded` one, such as
+    /// members that a forced recovery has replaced.
     pub(super) async fn open(
         nodes: impl IntoIterator<Item = SocketAddr>,
         recorded: Registration,
@@ -54,9 +55,11 @@ impl Source {
         let mut answer_max = ANSWER_MAX + Duration::from_millis(sending_ms as u64);
         let mut nodes: VecDeque<SocketAddr> = nodes.into_iter().collect();
         let (mut unanswered, mut foreign) = (0, Vec::new());
+        let mut asked = BTreeSet::new();
         let mut last = "no node address is known".to_owned();
         while let Some(node) = nodes.pop_front() {
             nodes.push_back(node);
+            asked.insert(node);
             match around.clock.timeout(answer_max, Self::ask(node, request, around)).await {
                 Some(Ok(Ok(source))) => {
                     let found = source.opened.identities.unwrap_or_default().of_group();
@@ -109,9 +112,8 @@ impl Source {
             }
             unanswered += 1;
             if around.clock.now() >= until {
-                break;
-            }
-            if unanswered % nodes.len() == 0 {
+                nodes.retain(|node| !asked.contains(node));
+            } else if unanswered % nodes.len() == 0 {
                 around.clock.sleep(PAUSE).await;
             }
         }
