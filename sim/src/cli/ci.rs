@@ -7,9 +7,10 @@ use std::path::Path;
 use eraft_testbed_core::ci::{self, FailedRun, Suite};
 
 use super::Failure;
-use super::summary::Statistics;
+use super::summary::{NO_RUNS, Statistics};
 use crate::fuzz::{Line, Run, Summary};
 use crate::outcome::Verdict;
+use crate::plural::count;
 
 /// Writes a JUnit file with one suite per scenario. An interrupted campaign adds a suite with an error, and one with `options`
 /// a suite with a skipped case, which CI systems show beside a pass.
@@ -40,6 +41,11 @@ pub(super) fn junit(
         suite.add_check("default oracles and settings", Some(&format!("the campaign ran with {options}")));
         suites.push(suite);
     }
+    if summary.runs == 0 && !summary.is_interrupted {
+        let mut suite = Suite::new("campaign");
+        suite.add_error("a seed runs", "vacuous", NO_RUNS);
+        suites.push(suite);
+    }
     if summary.is_interrupted {
         let mut suite = Suite::new("campaign");
         let message = format!("not through: {} runs were made", summary.runs_of_planned());
@@ -50,14 +56,18 @@ pub(super) fn junit(
 }
 
 fn suite(scenario: &str, lines: &[&Line], summary: &Summary) -> Suite {
-    let (passed, failed): (Vec<&Line>, Vec<&Line>) =
-        lines.iter().partition(|line| line.verdict == Verdict::Pass);
+    let number = |verdict| lines.iter().filter(|line| line.verdict == verdict).count() as u64;
     let mut suite = Suite::new(scenario);
-    suite.add_passed(passed.len() as u64, lines.iter().map(|line| line.wall_seconds).sum());
-    failed.iter().for_each(|line| suite.add_failed(&failed_run(line), line.wall_seconds));
+    suite.add_passed(number(Verdict::Pass), lines.iter().map(|line| line.wall_seconds).sum());
+    for line in lines.iter().filter(|line| line.is_finding()) {
+        suite.add_failed(&failed_run(line), line.wall_seconds);
+    }
+    if let vacuous @ 1.. = number(Verdict::Vacuous) {
+        suite.add_check(&count(vacuous, "vacuous run"), Some("a fault or an oracle was not exercised"));
+    }
     let prefix = format!("{scenario}: ");
     for id in summary.vacuous.iter().filter(|id| id.starts_with(&prefix)) {
-        suite.add_failure("vacuous", id);
+        suite.add_error(id, "vacuous", id);
     }
     suite
 }
@@ -117,7 +127,7 @@ mod tests {
         let text = std::fs::read_to_string(path).unwrap();
         assert!(
             text.contains(
-                "name=\"a&lt;b\" tests=\"3\" skipped=\"0\" errors=\"0\" failures=\"2\" time=\"1.500\""
+                "name=\"a&lt;b\" tests=\"3\" skipped=\"0\" errors=\"1\" failures=\"1\" time=\"1.500\""
             ),
             "{text}"
         );

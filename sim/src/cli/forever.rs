@@ -142,8 +142,8 @@ pub(super) fn execute(
         }
     }
     // The summary lacks the findings of earlier builds.
-    let has_failure = state.findings.iter().any(|finding| finding.line.verdict.exit_code() == 1);
-    Ok(if has_failure { 1 } else { fuzz::code_of(&summary, &statistics) })
+    let findings = state.findings.iter().map(|finding| finding.line.verdict);
+    Ok(super::exit_code(findings.chain([fuzz::verdict_of(&summary, &statistics)])))
 }
 
 impl<W: Write> Desk<'_, W> {

@@ -120,7 +120,7 @@ impl Ci {
         statistics: &Statistics,
     ) -> Result<(), Failure> {
         if self.github {
-            for line in runs.iter().map(|run| &run.line).filter(|line| line.verdict != Verdict::Pass) {
+            for line in runs.iter().map(|run| &run.line).filter(|line| line.is_finding()) {
                 ci::github(&mut Stream(std::io::stderr()), line)?;
             }
         }
@@ -309,7 +309,7 @@ pub(super) fn execute(
     let each = |run: &Run| {
         statistics.add(run);
         let line = &run.line;
-        counted = (counted.0 + 1, counted.1 + u64::from(line.verdict != Verdict::Pass));
+        counted = (counted.0 + 1, counted.1 + u64::from(line.is_finding()));
         coverage.add(&run.coverage);
         bar.set_message(format!("{} runs, {} not passed, {}", counted.0, counted.1, coverage.counts()));
         bar.inc(1);
@@ -347,7 +347,7 @@ pub(super) fn execute(
         }
         Output::Table | Output::Plain => output::facts(out, &facts)?,
     }
-    Ok(code_of(&summary, &statistics))
+    Ok(super::exit_code([verdict_of(&summary, &statistics)]))
 }
 
 pub(super) fn progress(planned: Option<u64>) -> ProgressBar {
@@ -366,11 +366,11 @@ fn tell(writer: &mut Writer, out: &mut impl Write, output: Output, run: &Run) ->
     told
 }
 
-/// Reports a run: every run as JSON for programs, in the other formats only those that did not pass.
+/// Reports a run: every run as JSON for programs, in the other formats only the findings.
 fn report(out: &mut impl Write, output: Output, line: &Line) -> Result<(), Failure> {
     match output {
         Output::Json => output::json(out, line)?,
-        _ if line.verdict == Verdict::Pass => {}
+        _ if !line.is_finding() => {}
         _ => {
             super::run::print(out, line)?;
             writeln!(out)?;
@@ -380,17 +380,18 @@ fn report(out: &mut impl Write, output: Output, line: &Line) -> Result<(), Failu
     Ok(())
 }
 
-pub(super) fn code_of(summary: &Summary, statistics: &Statistics) -> u8 {
-    let count = |verdict: Verdict| summary.verdicts.get(verdict.word()).copied().unwrap_or(0);
-    if count(Verdict::Fail) + count(Verdict::Vacuous) > 0 || !summary.vacuous.is_empty() {
-        1
-    } else if count(Verdict::Undecided) > 0
-        || summary.is_interrupted
-        || !statistics.unfinished_layers().is_empty()
+/// The verdict on a whole campaign.
+pub(super) fn verdict_of(summary: &Summary, statistics: &Statistics) -> Verdict {
+    let has = |verdict: Verdict| summary.verdicts.contains_key(verdict.word());
+    if has(Verdict::Fail) {
+        Verdict::Fail
+    } else if has(Verdict::Undecided) || summary.is_interrupted || !statistics.unfinished_layers().is_empty()
     {
-        5
+        Verdict::Undecided
+    } else if summary.runs == 0 || !summary.vacuous.is_empty() {
+        Verdict::Vacuous
     } else {
-        0
+        Verdict::Pass
     }
 }
 

@@ -8,7 +8,6 @@ use serde::Serialize;
 use super::output::shortened;
 use crate::fuzz::schedulers::Batches;
 use crate::fuzz::{Run, layers};
-use crate::outcome::Verdict;
 
 /// The totals by the name of the layer.
 #[derive(Debug, Default, Serialize)]
@@ -27,7 +26,7 @@ impl LayerTotals {
         let line = &run.line;
         let totals = self.0.entry(line.scenario.clone()).or_default();
         totals.runs += 1;
-        totals.not_passed += u64::from(line.verdict != Verdict::Pass);
+        totals.not_passed += u64::from(line.is_finding());
         totals.seconds += line.wall_seconds;
         let mut add = |name: &str, count: u64| *totals.events.entry(name.to_owned()).or_default() += count;
         if Batches::has_produced(line) {

@@ -6,19 +6,18 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::Failure;
-use super::fuzz::{Ci, code_of};
+use super::fuzz::{Ci, verdict_of};
 use super::output::{self, Output, Stream};
 use super::summary::{self, Statistics};
 use crate::fuzz::{Build, Summary, merge, results, summarise};
-use crate::outcome::Verdict;
 
 /// At most this many runs that did not pass are shown; a campaign with a mutant may have thousands.
 const SHOWN_MAX: usize = 20;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exit codes are those of `fuzz`: 0 if all runs passed, 1 for a failure, 5 if a run is undecided or a \
-                  shard is missing or incomplete.\n\nExample:\n  \
+    after_help = "Exit codes are those of `fuzz`: 0 for a pass, 1 for a violation, 5 if the campaign is undecided or \
+                  vacuous, or if a shard is missing or incomplete.\n\nExample:\n  \
                   cargo sim merge shard-1 shard-2 shard-3 --junit fuzz.xml"
 )]
 pub(super) struct Arguments {
@@ -46,7 +45,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     match Output::or_default(arguments.output) {
         Output::Json => output::json(out, &statistics.with(&summary))?,
         Output::Table | Output::Plain => {
-            let bad = || runs.iter().map(|run| &run.line).filter(|line| line.verdict != Verdict::Pass);
+            let bad = || runs.iter().map(|run| &run.line).filter(|line| line.is_finding());
             for line in bad().take(SHOWN_MAX) {
                 super::run::print(out, line)?;
                 writeln!(out)?;
@@ -61,6 +60,6 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
             output::facts(out, &facts)?;
         }
     }
-    let code = code_of(&summary, &statistics);
+    let code = super::exit_code([verdict_of(&summary, &statistics)]);
     if lacking.is_empty() { Ok(code) } else { Err(Failure { code, message: lacking.join("; ") }) }
 }

@@ -45,6 +45,7 @@ use eraft_sim_schedulers::{checks as premises, core};
 use crate::artifact::{Artifact, RunRequest};
 use crate::failure::Failure;
 use crate::fuzz::{Source, layers};
+use crate::outcome::Verdict;
 use crate::runner::Simulate;
 use interrupt::end_on_interrupt;
 
@@ -58,8 +59,8 @@ use interrupt::end_on_interrupt;
     },
     about = "Simulates an eraft cluster in one thread, injects faults from a seed, and checks its invariants",
     after_help = "The examples say `cargo sim`, which builds and runs this program in a checkout.\n\n\
-                  Exit codes: 0 pass · 1 violation · 2 usage error or malformed input · 5 undecided · 70 internal \
-                  error",
+                  Exit codes: 0 pass · 1 violation · 2 usage error or malformed input · 5 undecided or vacuous · \
+                  70 internal error",
     disable_help_subcommand = true
 )]
 struct Cli {
@@ -183,6 +184,19 @@ fn execute(command: Command, simulate: Simulate, out: &mut impl Write) -> Result
     };
     out.flush()?;
     Ok(code)
+}
+
+/// Returns the exit code of a command with these verdicts. A violation outweighs what the command could not check.
+fn exit_code(verdicts: impl IntoIterator<Item = Verdict>) -> u8 {
+    let mut code = 0;
+    for verdict in verdicts {
+        match verdict {
+            Verdict::Pass => {}
+            Verdict::Fail => return 1,
+            Verdict::Undecided | Verdict::Vacuous => code = 5,
+        }
+    }
+    code
 }
 
 /// Returns the requested number of threads, or the number of CPUs.

@@ -113,13 +113,12 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     }
     if report.violation().is_none() && report.distinct < arguments.distinct_min {
         let message = format!(
-            "visited {} distinct states, fewer than --distinct-min \
-                     {}",
+            "visited {} distinct states, fewer than --distinct-min {}; check more models, or lower that option",
             report.distinct, arguments.distinct_min
         );
-        return Err(Failure { code: 1, message });
+        return Err(Failure { code: 5, message });
     }
-    Ok(report.verdict.exit_code())
+    Ok(super::exit_code([report.verdict]))
 }
 
 /// `crashes=2`.

@@ -15,7 +15,7 @@ use super::{Failure, check_mutant};
 use crate::artifact::RunRequest;
 use crate::digest::hex;
 use crate::fuzz::schedulers::Batches;
-use crate::fuzz::{Line, shrink_command};
+use crate::fuzz::{Line, VACUITY_RUNS_MIN, shrink_command};
 use crate::outcome::{Outcome, Verdict};
 use crate::runner::{self, RunOptions, Simulate};
 use crate::schedule::FaultEvent;
@@ -64,44 +64,38 @@ pub(super) fn execute(
     let request = source.request(arguments.seed, arguments.mutant.as_deref());
     let until_ms = arguments.until.map(Until::millis);
     let options = RunOptions { trace: arguments.records.trace.clone(), until_ms, ..RunOptions::default() };
-    let mut outcome = runner::run(simulate, &request, &options)?;
+    let outcome = runner::run(simulate, &request, &options)?;
     arguments.records.write_history(&outcome)?;
     let state = arguments.until.map(|until| until.state(simulate, &request)).transpose()?;
     if let Some(state) = state.as_ref().filter(|_| !outcome.is_complete && outcome.violation.is_none()) {
         return until::print_stopped(out, Output::or_default(arguments.output), outcome.sim_seconds, state);
     }
-    let not_shown = forgive(&request, &mut outcome);
+    let not_shown = unfired_faults(&request, &outcome);
     let line = Line { not_shown, ..Line::with_artifact(&request, &outcome, &arguments.out) };
     match Output::or_default(arguments.output) {
         Output::Json => output::json(out, &WithState { report: &line, state: state.as_ref() })?,
         Output::Table | Output::Plain => {
             output::facts(out, &facts(&line, arguments.details))?;
             let silent: Vec<&str> = request.plan.silent(&outcome.judged).collect();
-            if outcome.is_complete && !silent.is_empty() {
-                output::facts(
-                    out,
-                    &[("not checked", format!("{}: no relevant events occurred", silent.join(", ")))],
-                )?;
+            if line.verdict == Verdict::Pass && !silent.is_empty() {
+                let coverage = format!(
+                    "this seed had no events for {}; a campaign of {VACUITY_RUNS_MIN} seeds must have some",
+                    silent.join(", ")
+                );
+                output::facts(out, &[("coverage", coverage)])?;
             }
             until::print(out, state.as_ref())?;
         }
     }
-    Ok(line.verdict.exit_code())
+    Ok(super::exit_code([line.verdict]))
 }
 
-/// Turns a vacuous run into a pass and describes what it did not exercise. Only a campaign must exercise every fault
-/// and oracle.
-fn forgive(request: &RunRequest, outcome: &mut Outcome) -> Option<String> {
-    if outcome.verdict != Verdict::Vacuous {
-        return None;
-    }
-    outcome.verdict = Verdict::Pass;
-    let mut words: Vec<String> =
-        outcome.violation.take().map(|missing| missing.message.clone()).into_iter().collect();
+/// Describes the faults of a vacuous run that never fired.
+fn unfired_faults(request: &RunRequest, outcome: &Outcome) -> Option<String> {
     let has_fired = |fault: &&FaultEvent| outcome.hits.iter().any(|hit| hit.fault == fault.id);
-    let silent = request.plan.faults.iter().filter(|fault| !has_fired(fault));
-    words.extend(silent.map(|fault| words::of_fault(fault, None)));
-    Some(words.join(". "))
+    let unfired = request.plan.faults.iter().filter(|fault| !has_fired(fault));
+    let sentences: Vec<String> = unfired.map(|fault| words::of_fault(fault, None)).collect();
+    (outcome.verdict == Verdict::Vacuous && !sentences.is_empty()).then(|| sentences.join(" "))
 }
 
 /// Prints the facts of a run, for people.
@@ -126,10 +120,10 @@ pub(super) fn facts(line: &Line, details: bool) -> Vec<(&'static str, String)> {
     if !line.buggify.is_empty() {
         facts.insert(facts.len() - 1, ("buggify", output::top_counts(&line.buggify, details)));
     }
-    if let Some(not_shown) = &line.not_shown {
-        facts.push(("not exercised", not_shown.clone()));
-    }
-    if let Some(violation) = &line.violation {
+    if line.verdict == Verdict::Vacuous {
+        facts.extend(line.violation.iter().map(|missing| ("not exercised", missing.message.clone())));
+        facts.extend(line.not_shown.iter().map(|faults| ("never fired", faults.clone())));
+    } else if let Some(violation) = &line.violation {
         facts.push(("oracle", violation.oracle.clone()));
         facts.push(("violation", violation.message.clone()));
         facts.extend(report::lines(&violation.diagnosis));

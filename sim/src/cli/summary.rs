@@ -13,14 +13,17 @@ use crate::coverage::Coverage;
 use crate::fuzz::schedulers::Batches;
 use crate::fuzz::{Head, Run, Summary};
 use crate::scenario::oracles::{
-    self, AVAILABILITY_CLIENTS, AVAILABILITY_LEADER, OVERTAKING, TXN_SERIALIZABLE, TXN_UNPROVED,
-    occasions_key,
+    self, AVAILABILITY_CLIENTS, AVAILABILITY_LEADER, OVERTAKING, TXN_UNPROVED, occasions_key,
 };
 use crate::scenario::{OF_PARKING, buggify_catalogue};
 
 /// The oracles that count the occasions on which they might apply, each with the name of an occasion.
 const CONDITIONAL: [(&str, &str); 2] =
     [(AVAILABILITY_LEADER, "heartbeats"), (AVAILABILITY_CLIENTS, "operations")];
+
+/// The reason why a campaign or a sweep without runs is no pass.
+pub(super) const NO_RUNS: &str =
+    "no seed was run; give --seeds a seed for each --shard, and the command time to run it";
 
 /// The statistics of a campaign that [`Summary`] does not have.
 #[derive(Debug, Default)]
@@ -220,13 +223,6 @@ impl Statistics {
                 .take(if details { usize::MAX } else { 1 })
                 .map(|line| ("allowance", line)),
         );
-        if self.unproved > 0 {
-            let (unproved, runs) = (self.unproved, self.runs);
-            facts.push((
-                "unproved",
-                format!("{TXN_SERIALIZABLE} in {unproved} of {runs} runs; no anomaly was found"),
-            ));
-        }
         let (kinds, never) = (self.partners.len(), self.uncombined());
         if kinds > 1 {
             let pairs = kinds * (kinds - 1) / 2;
@@ -305,11 +301,21 @@ pub(super) fn facts(
     }
     facts.extend(statistics.unfinished_layers().into_iter().map(|layer| ("undecided", layer)));
     facts.extend(summary.vacuous.iter().map(|vacuous| ("vacuous", vacuous.clone())));
-    let ids = summary.vacuous.iter().filter_map(|vacuous| vacuous.rsplit(": ").next());
-    let silent: BTreeSet<&str> = ids.filter(|id| oracles::ids().any(|oracle| oracle == *id)).collect();
+    if runs == 0 && !summary.is_interrupted {
+        facts.push(("vacuous", NO_RUNS.to_owned()));
+    }
+    // A sentence has its own advice.
+    let ids = summary.vacuous.iter().filter_map(|it| it.rsplit(": ").next()).filter(|id| !id.contains(' '));
+    let (silent, idle): (BTreeSet<&str>, _) = ids.partition(|id| oracles::ids().any(|oracle| oracle == *id));
     if !silent.is_empty() {
-        facts
-            .push(("to skip them", format!("in the scenario: [checks] skip = {:?}", Vec::from_iter(silent))));
+        let edit =
+            format!("run more seeds, or set in the scenario: [checks] skip = {:?}", Vec::from_iter(silent));
+        facts.push(("to decide", edit));
+    }
+    if !idle.is_empty() {
+        let edit =
+            format!("run more seeds, or remove from the scenario: {}", Vec::from_iter(idle).join(", "));
+        facts.push(("to decide", edit));
     }
     facts
 }
@@ -353,8 +359,6 @@ mod tests {
     fn statistics_count_unproved_runs() {
         let unproved = Run { judged: [(TXN_UNPROVED.to_owned(), 1)].into(), ..run(&[], 0) };
         let statistics = statistics_of(&[unproved, run(&[], 0)]);
-        let line = "txn.serializable in 1 of 2 runs; no anomaly was found".to_owned();
-        assert!(statistics.facts(false).contains(&("unproved", line)));
         assert_eq!(serde_json::to_value(statistics.with(&Summary::default())).unwrap()["runs_unproved"], 1);
     }
 

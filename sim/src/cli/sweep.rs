@@ -158,15 +158,15 @@ pub(super) fn execute(
         sweep.metrics.push(failed);
     }
     let planned = sweep.seeds.len() * sweep.variants.len();
-    let mut facts = sweep.endings(&rows, planned);
+    // An interrupted sweep may yet measure what it lacks.
+    let gaps = if rows.len() < planned { Gaps::default() } else { sweep.gaps(&rows) };
+    let mut facts = sweep.endings(&rows, planned, &gaps);
     let lacks_recovery = |metric: &usize| {
         sweep.metrics.contains(metric)
             && sweep.samples(&rows, *metric).iter().any(|sample| sample.0.is_empty())
     };
-    if metric_named("recovery_ms").is_ok_and(|metric| lacks_recovery(&metric)) {
-        let needs = "recovery_ms needs 20 measured operations before the first fault, and each fault must end before \
-                     phases.safety_ms, by its duration_ms or by a node.restart";
-        facts.push(("warning", needs.to_owned()));
+    if gaps.is_empty() && metric_named("recovery_ms").is_ok_and(|metric| lacks_recovery(&metric)) {
+        facts.push(("warning", needs("recovery_ms")));
     }
     facts.extend(arguments.mutant.clone().map(|id| ("mutant", id)));
     facts.extend(super::summary::scope_fact(arguments.premises.scope()));
@@ -181,14 +181,37 @@ pub(super) fn execute(
             output::facts(out, &facts)?;
         }
     }
-    let has = |verdict| rows.iter().any(|row| row.verdict == verdict);
-    Ok(if has(Verdict::Fail) {
-        1
-    } else if has(Verdict::Undecided) || rows.len() < planned {
-        5
-    } else {
-        0
-    })
+    let verdicts = rows.iter().map(|row| row.verdict).filter(|verdict| *verdict != Verdict::Vacuous);
+    let is_undecided = rows.len() < planned || !gaps.is_empty();
+    Ok(super::exit_code(verdicts.chain(is_undecided.then_some(Verdict::Undecided))))
+}
+
+/// The measurements that a sweep asks for, and that none of its runs has made.
+#[derive(Default)]
+struct Gaps {
+    /// The variants that have no valid run. The warnings of their rows say why.
+    variants: Vec<usize>,
+    /// The chosen metrics that have no value in any variant.
+    metrics: Vec<usize>,
+}
+
+impl Gaps {
+    fn is_empty(&self) -> bool {
+        self.variants.is_empty() && self.metrics.is_empty()
+    }
+}
+
+/// Says what a run needs to have a value of `metric`.
+fn needs(metric: &str) -> String {
+    let what = match metric {
+        "failover_ms" => "a fault that costs the leader in the measured period",
+        "recovery_ms" => {
+            "20 measured operations before the first fault, and each fault must end before phases.safety_ms, by its \
+             duration_ms or by a node.restart"
+        }
+        _ => "an acknowledged operation of its kind in the measured period",
+    };
+    format!("{metric} needs {what}")
 }
 
 impl Sweep {
@@ -261,6 +284,23 @@ impl Sweep {
         (0..self.variants.len()).map(|variant| Sample::of(rows, variant, metric)).collect()
     }
 
+    fn gaps(&self, rows: &[Row]) -> Gaps {
+        // A violation ends its run early, and outweighs whatever was not measured.
+        if rows.iter().any(|row| row.verdict == Verdict::Fail) {
+            return Gaps::default();
+        }
+        // A fault needs an effect in only one variant, because a sweep may begin at a rate of zero.
+        let is_vacuous = rows.iter().all(Row::is_vacuous);
+        let omits = |variant: usize, metric: usize| {
+            rows.iter().filter(|row| row.variant == variant).all(|row| row.omits(metric))
+        };
+        let is_invalid = |variant: &usize| is_vacuous || self.metrics.iter().any(|it| omits(*variant, *it));
+        let variants: Vec<usize> = (0..self.variants.len()).filter(is_invalid).collect();
+        let is_empty = |metric: &usize| self.samples(rows, *metric).iter().all(|sample| sample.0.is_empty());
+        let metrics = self.metrics.iter().copied().filter(|_| self.are_metrics_chosen && variants.is_empty());
+        Gaps { metrics: metrics.filter(is_empty).collect(), variants }
+    }
+
     fn compare(&self, out: &mut impl Write, output: Output, rows: &[Row]) -> Result<(), Failure> {
         let mut table = |header: &[&str], lines: &[Vec<String>]| -> Result<(), Failure> {
             if output == Output::Plain {
@@ -285,8 +325,8 @@ impl Sweep {
         Ok(())
     }
 
-    /// The verdicts, and the first run that did not pass in each variant.
-    fn endings(&self, rows: &[Row], planned: usize) -> Vec<(&'static str, String)> {
+    /// The verdicts, the first run that did not pass in each variant, and the reasons for the `gaps`.
+    fn endings(&self, rows: &[Row], planned: usize, gaps: &Gaps) -> Vec<(&'static str, String)> {
         let mut verdicts: BTreeMap<&str, u64> = BTreeMap::new();
         rows.iter().for_each(|row| *verdicts.entry(row.verdict.word()).or_default() += 1);
         let verdicts: Vec<String> = verdicts.iter().map(|(word, count)| format!("{count} {word}")).collect();
@@ -299,6 +339,9 @@ impl Sweep {
             runs += &format!(" of {planned}; the sweep was interrupted, and --resume continues it");
         }
         let mut facts = vec![("ran", runs)];
+        if planned == 0 {
+            facts.push(("undecided", super::summary::NO_RUNS.to_owned()));
+        }
         for (number, variant) in self.variants.iter().enumerate() {
             let of_variant = || rows.iter().filter(|row| row.variant == number);
             if let Some(Row { seed, violation: Some(violation), command, .. }) =
@@ -311,9 +354,14 @@ impl Sweep {
             of_variant()
                 .filter_map(|row| row.warning.as_deref())
                 .for_each(|it| *warnings.entry(it).or_default() += 1);
+            let label = if gaps.variants.contains(&number) { "undecided" } else { "warning" };
             for (warning, runs) in warnings.into_iter().take(WARNINGS_SHOWN) {
-                facts.push(("warning", format!("{}, {}: {warning}", variant.name, count(runs, "run"))));
+                facts.push((label, format!("{}, {}: {warning}", variant.name, count(runs, "run"))));
             }
+        }
+        for name in gaps.metrics.iter().map(|metric| METRICS[*metric].name) {
+            let edit = "change the scenario, or compare another --metric";
+            facts.push(("undecided", format!("no run has a value of {name}; {}; {edit}", needs(name))));
         }
         facts
     }

@@ -382,32 +382,85 @@ fn digests_that_were_made_otherwise_do_not_tell_where_two_runs_part() {
     assert!(replay(TRACE_VERSION - 1).is_null());
 }
 
-#[test]
-fn a_fault_that_did_not_come_about_fails_a_campaign_and_not_a_run() {
-    fn toothless(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunError> {
-        let violation = crate::outcome::Violation::new("vacuous", "never delivered: node.crash (0 of 1)");
-        Ok(Outcome { verdict: Verdict::Vacuous, violation: Some(violation), ..fake(request, options)? })
+/// Like [`fake`], but only the seeds from 5 on deliver their fault.
+fn toothless(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunError> {
+    let outcome = fake(request, options)?;
+    if request.seed >= 5 {
+        return Ok(outcome);
     }
-    let place = Place::new();
+    let violation = crate::outcome::Violation::new("vacuous", "never delivered: node.crash (0 of 1)");
+    Ok(Outcome { verdict: Verdict::Vacuous, violation: Some(violation), ..outcome })
+}
+
+fn vacuous(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunError> {
+    toothless(&RunRequest { seed: 0, ..request.clone() }, options)
+}
+
+/// Runs a command of [`toothless`] on a scenario with one fault, and returns its exit code and its output.
+fn run_toothless(place: &Place, command: &str, options: &str) -> (u8, String) {
     let fault = "[[faults]]\nafter = \"snapshot\"\naction = \"node.crash\"\ntarget = \"there\"\n";
     std::fs::write(place.path("first.toml"), fault).unwrap();
-    let run = |words: &str| {
-        let mut out = Vec::new();
-        let code = place.run(&format!("{words} --out @out"), toothless, &mut out).unwrap();
-        (code, String::from_utf8(out).unwrap())
-    };
-    let (code, said) = run("run @first.toml");
-    assert!(code == 0 && said.contains("pass") && said.contains("not exercised"), "{said}");
-    assert!(
-        said.contains("node.crash (0 of 1). After the first snapshot from 0.000 s on (not reached)"),
-        "{said}"
-    );
-    assert!(!place.path("out").exists(), "a pass leaves no artifact");
-    assert_eq!(run("fuzz @first.toml --seeds 0..1").0, 1);
+    let mut out = Vec::new();
+    let code = place.run(&format!("{command} @first.toml {options} --out @out"), toothless, &mut out);
+    (code.unwrap(), String::from_utf8(out).unwrap())
 }
 
 #[test]
-fn run_forgives_an_undelivered_fault_but_no_violation_beside_it() {
+fn run_is_undecided_if_its_fault_is_not_delivered() {
+    let place = Place::new();
+    let (code, said) = run_toothless(&place, "run", "--seed 0");
+    assert!(code == 5 && said.contains("vacuous") && !said.contains("violation"), "{said}");
+    assert!(said.contains("node.crash (0 of 1)"), "{said}");
+    assert!(said.contains("After the first snapshot from 0.000 s on (not reached)"), "{said}");
+    assert!(!place.path("out").exists(), "a vacuous run leaves no artifact");
+    assert_eq!(run_toothless(&place, "run", "--seed 5").0, 0);
+}
+
+#[test]
+fn fuzz_is_undecided_only_if_every_run_of_a_scenario_is_vacuous() {
+    let place = Place::new();
+    let junit = || std::fs::read_to_string(place.path("junit.xml")).unwrap();
+    let (code, said) = run_toothless(&place, "fuzz", "--seeds 0..5 --junit @junit.xml");
+    assert!(code == 5 && said.matches("node.crash (0 of 1)").count() == 1, "{said}");
+    assert!(junit().contains("<error") && !junit().contains("<failure"), "{}", junit());
+    assert_eq!(place.run("merge @out", toothless, &mut Vec::new()).unwrap(), 5);
+
+    let (code, said) = run_toothless(&place, "fuzz", "--seeds 0..6 --junit @junit.xml");
+    assert!(code == 0 && said.contains("6 (1 pass, 5 vacuous)"), "{said}");
+    assert!(!junit().contains("<error") && junit().contains("5 vacuous runs"), "{}", junit());
+    assert_eq!(run_toothless(&place, "fuzz", "--seeds 0..20").0, 1, "vacuous runs hide no later violation");
+}
+
+#[test]
+fn forever_is_undecided_if_every_run_is_vacuous() {
+    let (place, mut out) = (Place::new(), Vec::new());
+    let code = place.run("fuzz @fake.toml --forever --seconds 1 --out @out", vacuous, &mut out).unwrap();
+    let said = String::from_utf8(out).unwrap();
+    assert!(code == 5 && said.contains("node.crash (0 of 1)") && !said.contains("timeline"), "{said}");
+}
+
+#[test]
+fn default_campaign_is_undecided_if_every_run_of_a_layer_is_vacuous() {
+    let is_scenario = |seed: &u64| {
+        let mut out = Vec::new();
+        Place::new().run(&format!("fuzz --seeds {seed} --out @out -o json"), fake, &mut out).unwrap();
+        String::from_utf8(out).unwrap().contains("scenarios/")
+    };
+    let command = format!("fuzz --seeds {} --out @out", (0..13).find(is_scenario).unwrap());
+    assert_eq!(Place::new().run(&command, fake, &mut Vec::new()).unwrap(), 0);
+    assert_eq!(Place::new().run(&command, vacuous, &mut Vec::new()).unwrap(), 5);
+}
+
+#[test]
+fn commands_that_run_no_seed_are_undecided() {
+    for command in ["fuzz", "sweep"] {
+        let (code, said) = run_toothless(&Place::new(), command, "--seeds 5..6 --shard 2/2");
+        assert!(code == 5 && said.contains("no seed was run"), "{said}");
+    }
+}
+
+#[test]
+fn run_reports_a_violation_beside_an_undelivered_fault() {
     fn failing(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunError> {
         let violation = Some(crate::outcome::Violation::new("raft.vote_once", "n1 voted twice"));
         Ok(Outcome { verdict: Verdict::Fail, violation, hits: Vec::new(), ..fake(request, options)? })

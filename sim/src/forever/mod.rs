@@ -19,7 +19,6 @@ pub use state::{Finding, Kept, State, StateError};
 use crate::artifact::{Artifact, RunRequest};
 use crate::explain;
 use crate::fuzz::{self, Campaign, Line, Run};
-use crate::outcome::Verdict;
 use crate::parallel;
 use crate::runner::{RunError, Simulate};
 
@@ -51,7 +50,7 @@ pub struct News {
 struct Ran {
     run: Run,
     request: RunRequest,
-    /// Of a run that did not pass.
+    /// Of a run that is a finding.
     artifact: Option<Box<Artifact>>,
 }
 
@@ -142,12 +141,13 @@ fn run(simulate: Simulate, campaign: &Campaign, kept: Kept) -> Result<Ran, RunEr
     let again = (kept.plan == kept.seed).then(|| planned.command());
     let request = RunRequest { seed: kept.seed, ..planned };
     let (outcome, same_twice) = fuzz::run(simulate, campaign, &request)?;
-    let has_failed = outcome.verdict != Verdict::Pass;
+    let line = Line::new(&request, &outcome);
+    let has_failed = line.is_finding();
     let artifact = has_failed.then(|| {
         let found = Artifact::new(&request, &outcome);
         Box::new(Artifact { original_seed: Some(kept.plan).filter(|plan| *plan != kept.seed), ..found })
     });
-    let line = Line { again: again.filter(|_| has_failed), ..Line::new(&request, &outcome) };
+    let line = Line { again: again.filter(|_| has_failed), ..line };
     Ok(Ran { run: Run::new(&request, outcome, line, same_twice), request, artifact })
 }
 

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::artifact::Versions;
 use crate::fuzz::{Build, Head, Line, Run, Source, Summary, Tally};
-use crate::outcome::Verdict;
 use crate::stored;
 
 /// The version of the file's format.
@@ -200,7 +199,7 @@ impl State {
         }
         self.tally.count(run);
         let line = &run.line;
-        if line.verdict == Verdict::Pass {
+        if !line.is_finding() {
             return None;
         }
         let of = |line: &Line| line.violation.as_ref().map(|violation| violation.fingerprint.clone());
@@ -232,7 +231,7 @@ impl State {
     /// The summary of the campaign so far.
     pub fn summary(&self) -> Summary {
         let seconds = self.seconds - self.build_seconds;
-        self.tally.clone().summary(self.head.mutant.as_deref(), Duration::from_secs_f64(seconds.max(0.0)))
+        self.tally.clone().summary(Duration::from_secs_f64(seconds.max(0.0)))
     }
 }
 

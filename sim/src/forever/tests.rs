@@ -7,7 +7,7 @@ use super::state::FINDINGS_MAX;
 use super::*;
 use crate::fuzz::Head;
 use crate::fuzz::tests::{self, campaign};
-use crate::outcome::{Outcome, Violation};
+use crate::outcome::{Outcome, Verdict, Violation};
 use crate::runner::RunOptions;
 
 /// Lets so many runs begin.

@@ -44,8 +44,7 @@ pub struct Line {
     /// The reason, if the run did not pass.
     #[serde(flatten, with = "optional_keys")]
     pub violation: Option<Violation>,
-    /// Behavior that the scenario declares but this run did not exhibit. Set only for a single run; in a
-    /// campaign, this is a failure.
+    /// The faults that never fired in a vacuous run. Only `run` sets it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_shown: Option<String>,
     /// The path of the artifact.
@@ -61,17 +60,22 @@ pub struct Line {
 }
 
 impl Line {
+    /// Whether the run is reported by itself. Vacuous runs are not, because only the whole campaign has to exercise its scenarios.
+    pub fn is_finding(&self) -> bool {
+        matches!(self.verdict, Verdict::Fail | Verdict::Undecided)
+    }
+
     /// The commands that reproduce a failing run, starting with the one that uses its artifact.
     pub fn commands(&self) -> Vec<String> {
         let replay = self.artifact.as_deref().map(replay_command);
         replay.into_iter().chain(self.again.clone()).collect()
     }
 
-    /// Builds the result of a scenario's run and, unless it passed, writes its artifact to `out`. The result
+    /// Builds the result of a scenario's run and, if it is a finding, writes its artifact to `out`. The result
     /// is returned even if the write fails.
     pub fn with_artifact(request: &RunRequest, outcome: &Outcome, out: &Path) -> Self {
         let line = Self::new(request, outcome);
-        if outcome.verdict == Verdict::Pass {
+        if !line.is_finding() {
             return line;
         }
         let (artifact, artifact_error) = match Artifact::new(request, outcome).write_into(out) {

@@ -43,6 +43,8 @@ use crate::schedule::Plan;
 /// A campaign with at least this many runs of a scenario is vacuous unless it exercises every enabled fault
 /// kind and oracle.
 pub const VACUITY_RUNS_MIN: u64 = 100;
+/// With this many runs that enable faults, a campaign is vacuous unless some fault has an effect.
+const FAULTLESS_RUNS_MIN: u64 = 10;
 
 /// A scenario together with its source text, which is embedded in artifacts.
 #[derive(Clone, Debug)]
@@ -147,7 +149,8 @@ pub struct Summary {
     pub determinism_checked: u64,
     /// Seeds that had different digests in their two runs.
     pub nondeterministic: Vec<u64>,
-    /// The enabled faults, buggify points and oracles that were never exercised, as `scenario: id`.
+    /// The enabled faults, buggify points and oracles that were never exercised, as `scenario: id`. A sentence replaces
+    /// the IDs if all runs of the scenario were vacuous, or if no fault had an effect.
     pub vacuous: Vec<String>,
     /// The time from the end of the faults until there was a leader, as (p50, p99, maximum).
     pub leader_after_ms: Option<(u64, u64, u64)>,
@@ -184,6 +187,33 @@ struct Counts {
     delivered: BTreeMap<String, u64>,
     checks: BTreeMap<String, u64>,
     judged: BTreeMap<String, u64>,
+    /// The runs that enabled faults, and those in which a fault had an effect.
+    #[serde(default)]
+    fault_runs: (u64, u64),
+    /// The message of the first run, as long as all runs have been vacuous.
+    #[serde(default)]
+    vacuous: Option<String>,
+}
+
+impl Counts {
+    /// Lists what the scenario declares and no run has exercised, as far as there were enough runs to expect it.
+    fn never_exercised(&self) -> Vec<String> {
+        if let Some(message) = &self.vacuous {
+            return vec![message.clone()];
+        }
+        if self.runs >= VACUITY_RUNS_MIN {
+            let never = |wanted: &BTreeMap<String, u64>, seen: &BTreeMap<String, u64>| -> Vec<String> {
+                wanted.keys().filter(|id| seen.get(*id).copied().unwrap_or(0) == 0).cloned().collect()
+            };
+            return [never(&self.enabled, &self.delivered), never(&self.checks, &self.judged)].concat();
+        }
+        match self.fault_runs {
+            (runs @ FAULTLESS_RUNS_MIN.., 0) => vec![format!(
+                "no fault had an effect in {runs} runs; raise phases.safety_ms, or change or remove [random_faults]"
+            )],
+            _ => Vec::new(),
+        }
+    }
 }
 
 /// A run that has ended. Given the output directory, it writes its artifact, if it has one, and returns its result. A run after the
@@ -229,7 +259,7 @@ fn drive(
         let run = finished(&campaign.out);
         tally.count(&run);
         each(&run);
-        let is_over = run.line.verdict != Verdict::Pass && !campaign.keep_going;
+        let is_over = run.line.is_finding() && !campaign.keep_going;
         if is_over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
     let mut summary = tally.summary_of(head, begun.elapsed());
@@ -334,7 +364,14 @@ impl Tally {
         }
         *self.migrations.entry(line.migrations).or_default() += 1;
         let counts = self.scenarios.entry(line.scenario.clone()).or_default();
+        if line.verdict != Verdict::Vacuous {
+            counts.vacuous = None;
+        } else if counts.runs == 0 {
+            counts.vacuous = line.violation.as_ref().map(|missing| missing.message.clone());
+        }
         counts.runs += 1;
+        counts.fault_runs.0 += u64::from(!run.kinds.is_empty());
+        counts.fault_runs.1 += u64::from(line.faults.values().any(|delivered| *delivered > 0));
         for kind in run.kinds.iter().chain(&run.points) {
             add(&mut counts.enabled, kind, 1);
         }
@@ -358,30 +395,22 @@ impl Tally {
         if head.is_default_campaign() {
             // The user has not chosen these scenarios, and a short campaign would by chance miss one of their rare events. The
             // summary shows what each layer covered, and `scripts/test/campaigns scenarios` checks each
-            // scenario for vacuity.
-            self.scenarios.clear();
+            // scenario for vacuity. A scenario without random faults must still have a run that is not vacuous.
+            self.scenarios.retain(|_, counts| counts.vacuous.is_some());
         }
-        Summary { planned: head.planned(), ..self.summary(head.mutant.as_deref(), elapsed) }
+        Summary { planned: head.planned(), ..self.summary(elapsed) }
     }
 
-    pub(crate) fn summary(mut self, mutant: Option<&str>, elapsed: Duration) -> Summary {
+    pub(crate) fn summary(mut self, elapsed: Duration) -> Summary {
         self.summary.wall_seconds = elapsed.as_secs_f64();
         self.summary.coverage = self.coverage;
-        for (name, counts) in &self.scenarios {
-            // A campaign that a failure ended has shown something, and a planted bug ends many runs early.
-            if counts.runs < VACUITY_RUNS_MIN || mutant.is_some() {
-                continue;
+        // A violation ends its run early, and outweighs whatever was not exercised.
+        if !self.summary.verdicts.contains_key(Verdict::Fail.word()) {
+            for (name, counts) in &self.scenarios {
+                self.summary
+                    .vacuous
+                    .extend(counts.never_exercised().iter().map(|it| format!("{name}: {it}")));
             }
-            let never = |wanted: &BTreeMap<String, u64>, seen: &BTreeMap<String, u64>| {
-                wanted
-                    .keys()
-                    .filter(|id| seen.get(*id).copied().unwrap_or(0) == 0)
-                    .cloned()
-                    .collect::<Vec<_>>()
-            };
-            let mut missing = never(&counts.enabled, &counts.delivered);
-            missing.extend(never(&counts.checks, &counts.judged));
-            self.summary.vacuous.extend(missing.into_iter().map(|id| format!("{name}: {id}")));
         }
         let runs: u64 = self.migrations.values().sum();
         let some = runs - self.migrations.get(&0).copied().unwrap_or(0);

@@ -121,10 +121,17 @@ fn a_long_campaign_that_never_delivers_a_fault_is_vacuous() {
         Ok(outcome)
     }
     let out = tempfile::tempdir().unwrap();
-    let short = fuzz(toothless, &campaign(99, 2, out.path()), |_| ()).unwrap();
-    assert_eq!(short.vacuous, Vec::<String>::new());
-    let long = fuzz(toothless, &campaign(100, 2, out.path()), |_| ()).unwrap();
-    assert_eq!(long.vacuous, ["fake: net.loss", "fake: sim.panic"]);
+    let vacuous = |end, mutant: Option<&str>| {
+        let campaign = Campaign { mutant: mutant.map(str::to_owned), ..campaign(end, 2, out.path()) };
+        fuzz(toothless, &campaign, |_| ()).unwrap().vacuous
+    };
+    assert_eq!(vacuous(9, None), Vec::<String>::new());
+    assert!(
+        matches!(&vacuous(10, None)[..], [only] if only.starts_with("fake: no fault had an effect in 10 runs"))
+    );
+    assert_eq!(vacuous(100, None), ["fake: net.loss", "fake: sim.panic"]);
+    assert_eq!(vacuous(100, Some("survivor")), vacuous(100, None));
+    assert_eq!(seeds_of(&campaign(13, 2, out.path())).1.vacuous, Vec::<String>::new());
     let (_, sound) = seeds_of(&Campaign { keep_going: true, ..campaign(100, 2, out.path()) });
     assert_eq!(sound.vacuous, Vec::<String>::new());
     assert_eq!(sound.leader_after_ms, Some((49, 98, 99)));

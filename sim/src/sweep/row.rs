@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::Variant;
 use super::course::{Course, Fired, Recovery};
 use super::table;
-use super::warnings::{Missed, Warnings};
+use super::warnings::{Missed, Warnings, is_faultless};
 use crate::artifact::RunRequest;
 use crate::digest::hex;
 use crate::fuzz::Line;
@@ -132,7 +132,7 @@ pub(crate) struct Row {
     settings: Vec<Value>,
     /// The values of [`METRICS`].
     pub metrics: Vec<Option<f64>>,
-    /// The oracle and the message, if the run did not pass.
+    /// The oracle and the message, if the run has failed or is undecided.
     pub violation: Option<String>,
     /// Why the metrics may not mean what they seem to.
     pub warning: Option<String>,
@@ -143,6 +143,23 @@ pub(crate) struct Row {
     /// The file name of a failed run's artifact.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) artifact: Option<String>,
+    /// Whether the run enabled faults, and none had an effect.
+    #[serde(default)]
+    is_faultless: bool,
+    #[serde(default)]
+    missed: Missed,
+}
+
+impl Row {
+    /// Whether a fault or an oracle that the scenario asks for was not exercised.
+    pub fn is_vacuous(&self) -> bool {
+        self.verdict == Verdict::Vacuous || self.is_faultless
+    }
+
+    /// Whether the run has not measured `metric` as its scenario intends.
+    pub fn omits(&self, metric: usize) -> bool {
+        self.missed >= METRICS[metric].omitted_from
+    }
 }
 
 /// The settings of a run in the shape of its scenario, with the samples of ranges and the defaults of missing keys.
@@ -220,11 +237,8 @@ impl Columns {
                 course = Course::of(found, &fired, interval_ms);
             }
         }
-        // As in `run`, a fault without an effect is no failure. A sweep may well begin at a rate of zero.
-        if outcome.verdict == Verdict::Vacuous {
-            outcome.verdict = Verdict::Pass;
-            outcome.violation = None;
-        }
+        // The warning has the message of a vacuous run.
+        outcome.violation.take_if(|_| outcome.verdict == Verdict::Vacuous);
         let mut artifact = None;
         if outcome.verdict == Verdict::Fail {
             let line = Line::with_artifact(request, &outcome, artifacts);
@@ -254,6 +268,8 @@ impl Columns {
             metrics,
             course,
             artifact,
+            is_faultless: is_faultless(&request.plan, &outcome),
+            missed: warnings.missed,
             violation: outcome.violation.map(|it| format!("{}: {}", it.oracle, it.message)),
             warning: warnings.text(),
             digest: format!("0x{}", hex::text(outcome.digest)),

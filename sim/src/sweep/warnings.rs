@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::course::{Fired, Recovery};
 use crate::outcome::Measurements;
 use crate::outcome::{Outcome, Verdict};
@@ -17,7 +19,8 @@ const TESTING_CLIENTS: [FaultKind; 4] = [
 ];
 
 /// The metrics that a run did not measure as its scenario intends.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub(super) enum Missed {
     #[default]
     Nothing,
@@ -35,6 +38,11 @@ pub(super) struct Warnings {
 /// Whether the scenario's author has chosen the time of `fault`, and it disturbs the cluster.
 fn is_timed(fault: &FaultEvent) -> bool {
     !fault.is_random() && fault.kind() != FaultKind::ClientIdle && !TESTING_CLIENTS.contains(&fault.kind())
+}
+
+/// Whether the plan enables faults, and none had an effect.
+pub(super) fn is_faultless(plan: &Plan, outcome: &Outcome) -> bool {
+    !plan.kinds.is_empty() && outcome.faults.values().all(|delivered| *delivered == 0)
 }
 
 impl Warnings {
@@ -63,11 +71,18 @@ impl Warnings {
         warnings.check_early_faults(found, fired);
         if let Some(vacuous) = outcome.violation.as_ref().filter(|_| outcome.verdict == Verdict::Vacuous) {
             warnings.add(&vacuous.message);
-            // A fault that fired without an effect is a valid point of a sweep, which may begin at a rate of zero.
-            let has_fired = |fault: &&FaultEvent| fired.iter().any(|it| it.fault.id == fault.id);
-            if let Some(fault) = plan.faults.iter().filter(|it| is_timed(it)).find(|it| !has_fired(it)) {
-                warnings.omit(Missed::Everything, format!("the fault {} did not fire in time", fault.id));
-            }
+        } else if is_faultless(plan, outcome) {
+            warnings
+                .add("no fault had an effect; raise phases.safety_ms, or change or remove [random_faults]");
+        }
+        // A fault that fired without an effect is a valid point of a sweep, which may begin at a rate of zero.
+        let has_fired = |fault: &&FaultEvent| fired.iter().any(|it| it.fault.id == fault.id);
+        if let Some(fault) = plan.faults.iter().filter(|it| is_timed(it)).find(|it| !has_fired(it)) {
+            let why = format!(
+                "the fault {} did not fire in time; change its at_ms or after, or raise phases.safety_ms",
+                fault.id
+            );
+            warnings.omit(Missed::Everything, why);
         }
         if (1..=found.most_started).contains(&plan.configuration.workload.operations) {
             warnings.add(

@@ -89,7 +89,7 @@ pub(crate) fn judge(
     } else if violation.is_some() {
         verdict = Verdict::Fail;
     }
-    if verdict == Verdict::Pass && is_complete && request.is_scripted && request.mutant.is_none() {
+    if verdict == Verdict::Pass && is_complete && request.is_scripted {
         let missing = vacuous(request, &faults, &judged);
         if !missing.is_empty() {
             verdict = Verdict::Vacuous;
@@ -98,6 +98,11 @@ pub(crate) fn judge(
             let silent: Vec<&String> = missing.iter().filter(is_oracle).collect();
             let mut message =
                 format!("faults never delivered or oracles never exercised: {}", missing.join(", "));
+            if silent.len() < missing.len() {
+                message.push_str(
+                    "; give these faults an `at_ms`, `after` and `target` that the run reaches, or remove them",
+                );
+            }
             if !silent.is_empty() {
                 message.push_str(&format!("; to skip these oracles, set [checks] skip = {silent:?}"));
             }
@@ -145,9 +150,8 @@ fn of_clients(
     }
 }
 
-/// Planned faults that were never delivered, and with a script also oracles that were never exercised. A single run
-/// without a script may well miss something, such as a snapshot in a short run; there, only whole campaigns have to
-/// reach everything.
+/// Planned faults that were never delivered, and oracles that were never exercised. A single run without a script may well
+/// miss something, such as a snapshot in a short run, so it has to exercise only one of its oracles.
 fn vacuous(
     request: &RunRequest,
     faults: &BTreeMap<String, u64>,
@@ -162,8 +166,9 @@ fn vacuous(
             missing.push(format!("{kind} ({delivered} of {planned})"));
         }
     }
-    if !request.plan.steps.is_empty() {
-        missing.extend(request.plan.silent(judged).map(str::to_owned));
+    let silent: Vec<&str> = request.plan.silent(judged).collect();
+    if !request.plan.steps.is_empty() || silent == request.plan.must_judge() {
+        missing.extend(silent.into_iter().map(str::to_owned));
     }
     missing
 }
@@ -208,7 +213,9 @@ fn linearizable(
     let found = match report.verdict {
         Linearizable::Linearizable => None,
         Linearizable::Undecided => {
-            let message = report.reason.clone().or(report.partition.clone()).unwrap_or_default();
+            let reason = report.reason.clone().or(report.partition.clone()).unwrap_or_default();
+            let message =
+                format!("{reason}; raise workload.keys, or lower workload.clients or workload.pipeline");
             Some((Verdict::Undecided, Violation::of_kind("kv.linearizable", "undecided", message)))
         }
         Linearizable::Violation => {

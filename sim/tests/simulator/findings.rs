@@ -264,7 +264,23 @@ fn autoscaler_fault_has_no_effect_without_a_standby_group() {
     let scenario = "[cluster]\nctrlers = 1\ngroups = 1\nnodes = 1\n[phases]\nsafety_ms = 3000\n\
                     [[faults]]\nat_ms = 2000\naction = \"ops.autoscale\"\n";
     std::fs::write(directory.path().join("one.toml"), scenario).unwrap();
-    assert_eq!(row(&sim(directory.path(), "run one.toml", 0), "faults"), "ops.autoscale 0");
+    assert_eq!(row(&sim(directory.path(), "run one.toml", 5), "faults"), "ops.autoscale 0");
+    sim(directory.path(), "run one.toml --mutant kv.no_dedup", 5);
+}
+
+#[test]
+fn run_needs_events_for_only_one_of_its_oracles() {
+    let directory = tempfile::tempdir().unwrap();
+    let run = |oracles: &str, code| {
+        let scenario =
+            format!("[workload]\nclients = 0\n[phases]\nsafety_ms = 1000\n[checks]\noracles = {oracles}\n");
+        std::fs::write(directory.path().join("idle.toml"), scenario).unwrap();
+        sim(directory.path(), "run idle.toml", code)
+    };
+    assert!(run("['raft.read_index']", 5).contains(r#"[checks] skip = ["raft.read_index"]"#));
+    assert!(
+        row(&run("['raft.read_index', 'raft.election_safety']", 0), "coverage").contains("raft.read_index")
+    );
 }
 
 #[test]

@@ -42,8 +42,16 @@ fn csv(out: &Path, arguments: &[&str]) -> String {
 
 /// Runs a sweep that has to pass, and returns its rows.
 pub(crate) fn rows(arguments: &[&str]) -> Vec<Value> {
+    rows_with_code(0, arguments)
+}
+
+/// Runs a sweep that has to exit with `code`, and returns its rows.
+fn rows_with_code(code: i32, arguments: &[&str]) -> Vec<Value> {
     let out = tempfile::tempdir().unwrap();
-    csv(out.path(), arguments);
+    let output = sweep(out.path(), arguments);
+    let said = text(&output.stdout) + &text(&output.stderr);
+    assert_eq!(output.status.code(), Some(code), "{arguments:?}: {said}");
+    assert_eq!(code == 5, said.contains("undecided"), "{said}");
     let lines = std::fs::read_to_string(out.path().join("rows.jsonl")).unwrap();
     lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
@@ -152,17 +160,18 @@ fn sweep_rejects_wrong_arguments_before_the_first_run() {
 #[test]
 fn sweep_warns_of_metrics_that_would_mislead() {
     let fault = |keys| format!("faults=[{{ target = 'n1', {keys} }}]");
-    for (setting, expected) in [
-        ("workload.operations=10".to_owned(), "ran out of operations"),
-        (fault("action = 'node.restart', at_ms = 0"), "before the first leader"),
+    for (setting, expected, code) in [
+        ("workload.operations=10".to_owned(), "ran out of operations", 0),
+        (fault("action = 'node.restart', at_ms = 0"), "before the first leader", 0),
         (
             "faults=[{ action = 'client.gateway', target = 'c1', at_ms = 0 }]".to_owned(),
             "misbehave on purpose",
+            0,
         ),
-        (fault("action = 'node.crash', at_ms = 2000"), "a lower bound"),
-        (fault("action = 'net.loss', at_ms = 2000, duration_ms = 9, rate = 0.0"), "never delivered"),
+        (fault("action = 'node.crash', at_ms = 2000"), "a lower bound", 0),
+        (fault("action = 'net.loss', at_ms = 2000, duration_ms = 9, rate = 0.0"), "never delivered", 5),
     ] {
-        let row = rows(&[MEASURED, "--seeds", "0..1", "--set", &setting]).remove(0);
+        let row = rows_with_code(code, &[MEASURED, "--seeds", "0..1", "--set", &setting]).remove(0);
         assert!(row["warning"].as_str().is_some_and(|warning| warning.contains(expected)), "{row}");
     }
     let pause = "faults=[{ action = 'client.pause', target = 'c1', at_ms = 2000, duration_ms = 300 }]";
@@ -234,10 +243,14 @@ fn sweep_page_plots_each_variant_and_keeps_its_name_as_text() {
 
 /// The rows of three nodes with one fault, whose `keys` are TOML, and with more `settings`.
 fn rows_with_fault(keys: &str, settings: &[&str]) -> Vec<Value> {
+    rows_with_fault_and_code(0, keys, settings)
+}
+
+fn rows_with_fault_and_code(code: i32, keys: &str, settings: &[&str]) -> Vec<Value> {
     let fault = format!("faults=[{{ {keys} }}]");
     let settings = [&[fault.as_str(), "cluster.nodes=3"], settings].concat();
     let overrides = settings.into_iter().flat_map(|setting| ["--set", setting]);
-    rows(&Vec::from_iter([MEASURED, "--seeds", "0..3"].into_iter().chain(overrides)))
+    rows_with_code(code, &Vec::from_iter([MEASURED, "--seeds", "0..3"].into_iter().chain(overrides)))
 }
 
 /// The last heartbeat arrives at most 50 ms before the fault, and an election timeout takes at least 300 ms.
@@ -283,10 +296,10 @@ fn sweep_failover_begins_with_the_crash_and_needs_a_lost_leader() {
 #[test]
 fn sweep_omits_the_metrics_of_a_fault_that_it_has_missed() {
     let crash_at = |ms: u32| format!("action = 'node.crash', target = 'leader', at_ms = {ms}");
-    for row in rows_with_fault(&crash_at(100), &[]) {
+    for row in rows_with_fault_and_code(5, &crash_at(100), &[]) {
         assert!(row["leaderless_ms"].is_null() && row["throughput"].is_null(), "{row}");
     }
-    for row in rows_with_fault(&crash_at(1_500), &["phases.measure_from_ms=3500"]) {
+    for row in rows_with_fault_and_code(5, &crash_at(1_500), &["phases.measure_from_ms=3500"]) {
         assert!(row["leaderless_ms"].is_null() && row["throughput"].is_number(), "{row}");
         assert!(row["warning"].as_str().unwrap().contains("before phases.measure_from_ms"), "{row}");
     }
@@ -294,12 +307,16 @@ fn sweep_omits_the_metrics_of_a_fault_that_it_has_missed() {
         "action = 'node.crash', target = 'n3', at_ms = 100",
         "action = 'node.pause', target = 'follower', at_ms = 1300, duration_ms = 100",
     ] {
-        for row in rows_with_fault(keys, &["phases.measure_from_ms=3000"]) {
+        for row in rows_with_fault_and_code(5, keys, &["phases.measure_from_ms=3000"]) {
             assert!(row["longest_outage_ms"].is_null() && row["throughput"].is_number(), "{row}");
         }
     }
     let never = "action = 'node.crash', target = 'leader', at_ms = 2000, after = 'snapshot'";
-    assert!(rows_with_fault(never, &[]).iter().all(|row| row["leaderless_ms"].is_null()));
+    for settings in [&[][..], &["random_faults.kinds=['net.loss']"]] {
+        assert!(
+            rows_with_fault_and_code(5, never, settings).iter().all(|row| row["leaderless_ms"].is_null())
+        );
+    }
     // A disk that is slow from the start is a condition of the whole run.
     for row in
         rows_with_fault("action = 'disk.slow', target = 'n3', factor = 5, at_ms = 0, duration_ms = 4000", &[])
@@ -309,12 +326,44 @@ fn sweep_omits_the_metrics_of_a_fault_that_it_has_missed() {
 }
 
 #[test]
+fn sweep_is_undecided_only_if_no_run_has_measured_what_it_asks_for() {
+    let rows = |code, fault: &str, options: &str| {
+        let fault = format!("faults=[{{ {fault} }}]");
+        let arguments = [MEASURED, "--set", "cluster.nodes=3", "--set", &fault];
+        rows_with_code(code, &Vec::from_iter(arguments.into_iter().chain(options.split(' '))))
+    };
+    let loss = "action = 'net.loss', target = 'leader', at_ms = 2000, duration_ms = 1500, rate = 0.0";
+    let from_zero = rows(0, loss, "--seeds 0..1 --vary faults.0.rate=0.0,1.0 --metric failover_ms");
+    assert_eq!([&from_zero[0]["verdict"], &from_zero[1]["verdict"]], ["vacuous", "pass"]);
+    rows(5, loss, "--seeds 0..1 --set faults.0.rate=0.01 --metric failover_ms");
+
+    let crash = "action = 'node.crash', target = 'leader', at_ms = [100, 1000]";
+    let some = rows(0, crash, "--seeds 0..8 --metric throughput");
+    assert!(some.iter().any(|row| row["throughput"].is_null()), "{some:?}");
+    rows(5, crash, "--seeds 0..1 --vary faults.0.at_ms=100,2000");
+
+    rows_with_code(
+        5,
+        &[
+            MEASURED,
+            "--seeds",
+            "0..1",
+            "--set",
+            "random_faults.kinds=['net.partition']",
+            "--set",
+            "phases.safety_ms=1600",
+        ],
+    );
+}
+
+#[test]
 fn sweep_of_heavy_loss_passes_and_still_checks_liveness() {
     let lossy = [MEASURED, "--seeds", "0..3", "--set", "cluster.nodes=3", "--vary", "network.loss=0.5,0.9"];
-    assert!(rows(&lossy).iter().all(|row| row["verdict"] == "pass"));
+    // At the higher loss, the cluster is not ready in time to be measured.
+    assert!(rows_with_code(5, &lossy).iter().all(|row| row["verdict"] == "pass"));
     // Two minutes of failed elections lengthen the timeouts beyond the bound for a leader.
     let long = ["--set", "phases.safety_ms=120000", "--set", "cluster.nodes=5", "--set", "network.loss=0.85"];
-    assert!(rows(&[&lossy[..3], &long].concat()).iter().all(|row| row["verdict"] == "pass"));
+    assert!(rows_with_code(5, &[&lossy[..3], &long].concat()).iter().all(|row| row["verdict"] == "pass"));
 
     let out = tempfile::tempdir().unwrap();
     let violation = |settings: [&str; 2]| {
@@ -452,7 +501,8 @@ fn sweep_keeps_heavy_loss_after_a_slow_bootstrap() {
     ];
     let mut arguments = vec![MEASURED, "--seeds", "0..1", "--vary", "network.loss=0.3,0.9"];
     arguments.extend(settings.into_iter().flat_map(|setting| ["--set", setting]));
-    let throughput = Vec::from_iter(rows(&arguments).iter().map(|row| row["throughput"].as_f64()));
+    let throughput =
+        Vec::from_iter(rows_with_code(5, &arguments).iter().map(|row| row["throughput"].as_f64()));
     // At this loss the groups do not even become ready, so there is no measurement.
     assert!(matches!(throughput[..], [Some(_), None]), "{throughput:?}");
 }

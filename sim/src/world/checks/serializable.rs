@@ -16,14 +16,15 @@ impl Checks<'_> {
     /// `name` describes the call with a number.
     pub(crate) fn check_serializable(&self, calls: &[ListCall], name: impl Fn(usize) -> Statement) {
         if self.world.watcher.checks(TXN_SERIALIZABLE) {
+            let report = check(calls);
+            if is_unproved(&report) {
+                // If few transactions commit, none depends on another. Such a run has not exercised the oracle.
+                return self.world.judged(TXN_UNPROVED, 1);
+            }
             self.world
                 .judged(TXN_SERIALIZABLE, calls.iter().filter(|it| !it.operations.is_empty()).count() as u64);
-            let report = check(calls);
             if report.verdict == Verdict::Violation {
                 self.world.watcher.report(wording::violation(TXN_SERIALIZABLE, describe(&report, name)));
-            } else if is_unproved(&report) {
-                // If few transactions commit, none depends on another. Such a run passes, and the summary counts it.
-                self.world.judged(TXN_UNPROVED, 1);
             }
         }
     }
