@@ -217,8 +217,8 @@ impl ErrorCode {
         Self::ALL.iter().copied().find(|code| code.as_str() == name)
     }
 
-    /// Returns the code of an error that is available only as text: the message in a node's reply or gRPC status, or the
-    /// detail of a client's outcome. If the client retried, this is the code of its last attempt. Returns `None` if the
+    /// Returns the code of an error that is available only as text: the message in a gRPC status, or the
+    /// detail of an unknown outcome. If the client retried, this is the code of its last attempt. Returns `None` if the
     /// message has no specific code.
     ///
     /// Prefer the `code` method of a typed error where there is one.

@@ -292,7 +292,7 @@ mod tests {
 
     #[test]
     fn outcome_rewords_a_pinned_refusal() {
-        let refused = Refused { unavailable: false, detail: "the key is of another shard".to_owned() };
+        let refused = Refused::new(eraft_client::ErrorCode::WrongShard, false, "the key is of another shard");
         let failure = outcome::<()>("get", Outcome::Refused(refused), "").unwrap_err();
         assert_eq!(failure.message, "get: refused: the key does not belong to the requested shard");
     }

@@ -57,7 +57,7 @@ pub(crate) fn failed(what: &str, error: &Error, retry: &str) -> Failure {
         }
         Error::NotExecuted { .. } => Failure::new(
             Code::Unavailable,
-            format!("{what}: not executed: {cause}; {}", advice_if_unavailable(Some(error.code()))),
+            format!("{what}: not executed: {cause}; {}", advice_if_unavailable(error.code())),
         ),
         _ => unknown(what, cause, retry),
     }

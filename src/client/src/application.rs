@@ -17,7 +17,7 @@ impl Client {
             Some(done::Result::Mutation(mutation)) => match mutation.result {
                 Some(mutation_result::Result::Application(reply)) => Outcome::Ok(own(reply)),
                 Some(mutation_result::Result::Refused(detail)) => {
-                    Outcome::Refused(Refused { unavailable: false, detail })
+                    Outcome::Refused(Refused::of_result(detail))
                 }
                 other => unexpected(&other),
             },

@@ -50,14 +50,11 @@ impl Client {
                 Some(mutation_result::Result::Step(result)) => {
                     match crate::store::check_failure(result.outcome.unwrap_or_default().failure()) {
                         Ok(()) => Outcome::Ok(()),
-                        Err(error) => Outcome::Refused(Refused {
-                            unavailable: false,
-                            detail: error.message().to_owned(),
-                        }),
+                        Err(error) => Outcome::Refused(Refused::new(error.code(), false, error.message())),
                     }
                 }
                 Some(mutation_result::Result::Refused(detail)) => {
-                    Outcome::Refused(Refused { unavailable: false, detail })
+                    Outcome::Refused(Refused::of_result(detail))
                 }
                 other => unexpected(&other),
             },

@@ -77,7 +77,9 @@ pub(super) enum Lost {
     Paused,
     /// The request was sent. It may have been executed.
     Sent(String),
-    /// The node rejected this client and executed nothing on this stream, or no node would accept the request.
+    /// The request was never sent because no node would accept its size.
+    TooLarge(String),
+    /// The node rejected this client and executed nothing on this stream.
     TurnedAway(String),
     /// Authentication or authorization failed. Another node may have valid certificates.
     Barred(String),

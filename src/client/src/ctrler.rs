@@ -235,13 +235,13 @@ impl Client {
                 let left = self.context.deadline().since(clock.now());
                 clock.timeout(left, shards.configs().get()).await.unwrap_or_else(|| {
                     let detail = "the controllers did not answer before the deadline".to_owned();
-                    Outcome::Refused(Refused { unavailable: true, detail })
+                    Outcome::Refused(Refused::unavailable(detail))
                 })
             }
             Target::Group(..) => {
                 let detail =
                     "the client is connected to an unsharded cluster, which has no shard config".to_owned();
-                Outcome::Refused(Refused { unavailable: false, detail })
+                Outcome::Refused(Refused::rejected(detail))
             }
         }
     }
@@ -252,7 +252,7 @@ fn changed(done: Done) -> Outcome<ConfigNum> {
     match done.result {
         Some(done::Result::Mutation(mutation)) => match mutation.result {
             Some(Did::Config(num)) => Outcome::Ok(ConfigNum(num)),
-            Some(Did::Refused(detail)) => Outcome::Refused(Refused { unavailable: false, detail }),
+            Some(Did::Refused(detail)) => Outcome::Refused(Refused::of_result(detail)),
             other => unexpected(&other),
         },
         other => unexpected(&other),

@@ -40,6 +40,32 @@ async fn refused_code_is_general_for_an_unrecognized_message() {
     }
 }
 
+#[tokio::test]
+async fn refused_code_survives_a_reworded_message() {
+    for (reason, code) in [
+        (RefusedReason::RefusedTooLarge, ErrorCode::KeyTooLarge),
+        (RefusedReason::RefusedOverloaded, ErrorCode::RateLimited),
+        (RefusedReason::RefusedNotServed, ErrorCode::WrongService),
+        (RefusedReason::RefusedLocked, ErrorCode::KeyLocked),
+    ] {
+        let refusal = pb::Refused::new(reason, code, "a new wording".to_owned());
+        let client = client_of(move || reply::Outcome::Refused(refusal.clone())).await;
+        assert_eq!(client.get("a".into()).await.code(), Some(code));
+    }
+}
+
+#[tokio::test]
+async fn refused_code_comes_from_the_text_if_the_reply_has_none() {
+    let client = client_of(|| refused(RefusedReason::RefusedFull, QUOTA, 0)).await;
+    assert_eq!(client.get("a".into()).await.code(), Some(ErrorCode::QuotaExceeded));
+
+    let detail = "the value would have 5 bytes; at most 4 are allowed";
+    let result = Some(mutation_result::Result::Refused(detail.to_owned()));
+    let stored = pb::MutationResult { result, ..pb::MutationResult::default() };
+    let client = client_of(move || answered(done::Result::Mutation(stored.clone()))).await;
+    assert_eq!(client.append("a".into(), "b".into()).await.code(), Some(ErrorCode::ValueTooLarge));
+}
+
 /// The node names a leader without an address, so the client also appends a hint.
 #[tokio::test]
 async fn refused_code_after_the_deadline_is_that_of_the_last_attempt() {

@@ -231,9 +231,40 @@ pub struct Refused {
     pub unavailable: bool,
     /// A human-readable description of the reason. Programs should use [`Refused::code`] instead.
     pub detail: String,
+    code: ErrorCode,
 }
 
 impl Refused {
+    /// Creates a refusal. If `code` is [`ErrorCode::Rejected`] or [`ErrorCode::Unavailable`], `unavailable` selects between the two.
+    pub fn new(code: ErrorCode, unavailable: bool, detail: impl Into<String>) -> Self {
+        let code = match code {
+            ErrorCode::Rejected | ErrorCode::Unavailable if unavailable => ErrorCode::Unavailable,
+            ErrorCode::Unavailable => ErrorCode::Rejected,
+            code => code,
+        };
+        Self { unavailable, detail: detail.into(), code }
+    }
+
+    /// A permanent refusal without a specific code.
+    pub(crate) fn rejected(detail: impl Into<String>) -> Self {
+        Self::new(ErrorCode::Rejected, false, detail)
+    }
+
+    /// A temporary refusal without a specific code.
+    pub(crate) fn unavailable(detail: impl Into<String>) -> Self {
+        Self::new(ErrorCode::Unavailable, true, detail)
+    }
+
+    /// The refusal in a mutation's result. Session records store these results, which therefore have only a text.
+    pub(crate) fn of_result(detail: String) -> Self {
+        Self::new(code_of_text(&detail), false, detail)
+    }
+
+    /// The temporary refusal of an operation whose preparatory request has failed with the text `detail`.
+    pub(crate) fn of_failed_step(detail: String) -> Self {
+        Self::new(code_of_text(&detail), true, detail)
+    }
+
     /// Returns the machine-readable reason. If the client retried, this is the reason for its last attempt.
     ///
     /// ```
@@ -252,9 +283,13 @@ impl Refused {
     /// }
     /// ```
     pub fn code(&self) -> ErrorCode {
-        let general = if self.unavailable { ErrorCode::Unavailable } else { ErrorCode::Rejected };
-        ErrorCode::from_message(&self.detail).unwrap_or(general)
+        self.code
     }
+}
+
+/// Returns the code of an error that has only a text: a stored result, a gRPC status, a TLS error or an unknown outcome.
+fn code_of_text(detail: &str) -> ErrorCode {
+    ErrorCode::from_message(detail).unwrap_or(ErrorCode::Rejected)
 }
 
 /// A client of one group or of a sharded store. Share it in an [`Arc`]: operations run concurrently and independently.
@@ -470,7 +505,7 @@ fn result_of(operation: &Operation, done: pb::Done) -> Outcome<(OperationResult,
         (Operation::Get { .. }, Some(done::Result::Get(get))) => OperationResult::Value(get.value.map(own)),
         (operation, Some(done::Result::Mutation(mutation))) => match (operation, mutation.result) {
             (_, Some(Did::Refused(detail))) => {
-                return Outcome::Refused(Refused { unavailable: false, detail });
+                return Outcome::Refused(Refused::of_result(detail));
             }
             (Operation::Put { .. } | Operation::Append { .. }, Some(Did::Done(_))) => OperationResult::Done,
             (Operation::Delete { .. }, Some(Did::Done(_))) => OperationResult::Deleted(true),

@@ -49,12 +49,12 @@ impl Client {
         next: &Config,
         ignores_silence: bool,
     ) -> Result<(), Refused> {
-        let refused = |detail| Err(Refused { unavailable: false, detail });
+        let refused = |detail: String| Err(Refused::rejected(detail));
         let Some(any_group) = latest.groups.keys().chain(latest.left.keys()).next() else { return Ok(()) };
         // Only the records of groups that have left matter, but the query needs at least one group.
         let asked: Vec<GroupId> = std::iter::once(any_group).chain(latest.left.keys()).copied().collect();
         let registry = self.registry(Identities::default(), &asked).await;
-        let (registry, _) = registry.map_err(|detail| Refused { unavailable: true, detail })?;
+        let (registry, _) = registry.map_err(Refused::of_failed_step)?;
         let Some(controllers) = registry.controllers else { return Ok(()) };
         // A group that has left may be stopped once it holds no data.
         let holds_data = |group| latest.groups.contains_key(&group) || registry.of(group).active;

@@ -200,7 +200,7 @@ impl Session {
     ) -> Result<(SemaphorePermit<'_>, Number<'_>), Refused> {
         let too_many = || {
             let detail = "this client has too many operations in flight".to_owned();
-            Refused { unavailable: true, detail }
+            Refused::unavailable(detail)
         };
         let place = match self.places.try_acquire() {
             Ok(place) => place,
@@ -257,7 +257,7 @@ impl Session {
                 self.context.until(deadline, self.opening.lock()).await.ok_or_else(|| {
                     let detail =
                         "timed out waiting for another operation to open the client's session".to_owned();
-                    Refused { unavailable: true, detail }
+                    Refused::unavailable(detail)
                 })?
             }
         };
@@ -287,7 +287,7 @@ impl Session {
                 Ok(())
             }
             Outcome::Refused(refused) => Err(refused),
-            Outcome::Unknown(detail) => Err(Refused { unavailable: true, detail }),
+            Outcome::Unknown(detail) => Err(Refused::of_failed_step(detail)),
         }
     }
 }

@@ -27,6 +27,7 @@ use crate::context::Context;
 use crate::history::Operation;
 use crate::session::{Request, Router};
 use eraft_base::addresses::Addresses;
+use eraft_base::errors::ErrorCode;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{ConfigNum, GroupId, NodeId, ShardId};
 use eraft_env::buggify::Point;
@@ -143,21 +144,20 @@ impl Shards {
         if let Some(config) = self.configs.known().filter(|config| !config.groups.is_empty()) {
             return Ok(config);
         }
-        let unavailable = |detail| Refused { unavailable: true, detail };
-        Box::pin(self.context.await_join(deadline)).await.map_err(unavailable)?;
+        Box::pin(self.context.await_join(deadline)).await.map_err(Refused::unavailable)?;
         if let Some(config) = self.context.host_config().await {
             return Ok(self.configs.seed(config));
         }
         if let Some(config) = Box::pin(self.config_of_endpoints(deadline)).await {
             return Ok(self.configs.seed(config));
         }
-        let nobody = || unavailable("no group has joined the cluster".to_owned());
+        let nobody = || Refused::new(ErrorCode::ShardUnassigned, true, "no group has joined the cluster");
         let clock = self.context.clock();
         let mut config = match clock.timeout(deadline.since(clock.now()), self.configs.get()).await {
             Some(Outcome::Ok(config)) => config,
             Some(Outcome::Refused(refused)) => return Err(refused),
-            Some(Outcome::Unknown(detail)) => return Err(unavailable(detail)),
-            None => return Err(unavailable("the controllers did not answer before the deadline".to_owned())),
+            Some(Outcome::Unknown(detail)) => return Err(Refused::of_failed_step(detail)),
+            None => return Err(Refused::unavailable("the controllers did not answer before the deadline")),
         };
         let mut pause_ms = self.context.options.backoff_ms.0;
         while config.groups.is_empty() {
@@ -410,7 +410,7 @@ impl Shards {
     async fn send_with_retries(&self, request: &Request<'_>, deadline: Moment) -> Outcome<pb::Done> {
         let Some(shard) = request.shard else {
             let detail = "the operation does not specify a shard".to_owned();
-            return Outcome::Refused(Refused { unavailable: false, detail });
+            return Outcome::Refused(Refused::rejected(detail));
         };
         let mut config = match self.config(deadline).await {
             Ok(config) => config,
@@ -428,13 +428,13 @@ impl Shards {
         let mut polled: Option<(Arc<Group>, NodeId)> = None;
         while attempts.has_time() {
             if config.placement(shard).is_none() {
-                attempts.note(format!("there is no shard {shard}"));
+                attempts.note(ErrorCode::Rejected, format!("there is no shard {shard}"));
                 return attempts.turned_down();
             }
             let Asked { group, epoch, is_last, is_earlier } = match self.asked(&config, shard, last_takes) {
                 Ok(asked) => asked,
                 Err(detail) => {
-                    attempts.note(detail);
+                    attempts.note(ErrorCode::ShardUnassigned, detail);
                     attempts.pause().await;
                     config = self.newer_than(&config, deadline).await;
                     continue;

@@ -6,6 +6,7 @@
 
 pub mod fencing;
 mod position;
+mod refused;
 mod resize;
 pub mod status;
 

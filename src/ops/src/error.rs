@@ -51,10 +51,10 @@ impl Error {
 }
 
 /// Tells the user what to do about a request that was not executed, but may succeed later.
-pub fn advice_if_unavailable(code: Option<ErrorCode>) -> &'static str {
+pub fn advice_if_unavailable(code: ErrorCode) -> &'static str {
     match code {
-        Some(ErrorCode::DiskSpaceLow) => "free up disk space on those nodes, or delete keys",
-        Some(ErrorCode::QuotaExceeded) => "delete keys, or raise --quota",
+        ErrorCode::DiskSpaceLow => "free up disk space on those nodes, or delete keys",
+        ErrorCode::QuotaExceeded => "delete keys, or raise --quota",
         _ => "check `eraft status` or increase --timeout",
     }
 }
@@ -64,15 +64,15 @@ pub fn advice_if_unavailable(code: Option<ErrorCode>) -> &'static str {
 pub fn outcome<T>(what: &str, outcome: Outcome<T>, look: &str) -> Result<T, Error> {
     match outcome {
         Outcome::Ok(value) => Ok(value),
-        Outcome::Refused(Refused { unavailable: false, detail }) => {
+        Outcome::Refused(Refused { unavailable: false, detail, .. }) => {
             Err(Error::new(ErrorKind::Refused, format!("{what}: refused: {}", for_display(&detail))))
         }
-        Outcome::Refused(Refused { unavailable: true, detail }) => Err(Error::new(
+        Outcome::Refused(refused) => Err(Error::new(
             ErrorKind::Unavailable,
             format!(
                 "{what}: not executed: {}; {}",
-                for_display(&detail),
-                advice_if_unavailable(ErrorCode::from_message(&detail))
+                for_display(&refused.detail),
+                advice_if_unavailable(refused.code())
             ),
         )),
         Outcome::Unknown(detail) => Err(Error::new(

@@ -1,7 +1,8 @@
 //! Maps error messages to codes. No other module may match on the text of an eraft error.
 //!
-//! The mapping is needed because many errors exist only as text: session records store the text, older nodes send nothing
-//! else, and the client's `Refused` has no field for a code.
+//! A node's refusal carries its code, so the patterns are a fallback for errors that exist only as text: the refusals of 0.1.8
+//! nodes, the results that session records store, and the messages of gRPC statuses, unknown outcomes, peers and admin calls.
+//! Apply them where such a text is decoded, as `kv::Refused::error_code` does, and pass the code on from there.
 //!
 //! A pattern matches a whole message, and `*` stands for any text. The first matching pattern decides. The crate that
 //! produces a message has a test that checks its code.

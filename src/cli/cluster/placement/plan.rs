@@ -144,7 +144,7 @@ impl Plan {
         changes.extend(self.moves.iter().map(|pin| Change::Move { shard: pin.shard, group: pin.group }));
         changes.extend(self.unpin.iter().map(|shard| Change::Unpin { shard: ShardId(*shard) }));
         let refused = |refusal: Refusal| {
-            let why = with_advice(refusal.to_string());
+            let why = with_advice(refusal.code(), &refusal.to_string());
             Failure::new(Code::Refused, format!("rebalance plan: refused: {why}"))
         };
         changes.iter().try_fold(config.clone(), |config, change| change.apply(&config).map_err(refused))

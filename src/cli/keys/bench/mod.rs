@@ -127,7 +127,7 @@ impl Run {
 fn outcome_of<T>(error: Error) -> Outcome<T> {
     match error {
         Error::Unknown { message, .. } => Outcome::Unknown(message),
-        error => Outcome::Refused(Refused { unavailable: error.is_retryable(), detail: error.to_string() }),
+        error => Outcome::Refused(Refused::new(error.code(), error.is_retryable(), error.to_string())),
     }
 }
 

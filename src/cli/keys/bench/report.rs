@@ -174,7 +174,9 @@ mod tests {
         for us in [1, 100, 10_000, 5_000_000] {
             counts.add("put", Duration::from_micros(us), &Outcome::Ok(()));
         }
-        let refused = |unavailable| Outcome::<()>::Refused(Refused { unavailable, detail: "no".to_owned() });
+        let refused = |unavailable| {
+            Outcome::<()>::Refused(Refused::new(eraft_client::ErrorCode::Rejected, unavailable, "no"))
+        };
         counts.add("put", Duration::ZERO, &refused(true));
         counts.add("put", Duration::ZERO, &refused(false));
         counts.add("get", Duration::ZERO, &Outcome::<()>::Unknown("lost".to_owned()));

@@ -9,7 +9,7 @@ use futures_util::FutureExt as _;
 use prost::Message as _;
 
 use super::super::connection::{Connection, Lost};
-use super::super::{ErrorCode, Outcome, Refused};
+use super::super::{ErrorCode, Outcome, Refused, code_of_text};
 use super::callee::Callee;
 use super::failover::{Failover, Retry};
 use super::overdue::{Ended, LARGE_BYTES, Overdue};
@@ -55,6 +55,14 @@ pub enum Attempt {
     OtherShard,
 }
 
+/// The code and the message of a failed attempt.
+type Cause = (ErrorCode, String);
+
+/// Returns the cause of an attempt that has failed without a refusal, and so without a code.
+fn cause_of(detail: String) -> Cause {
+    (code_of_text(&detail), detail)
+}
+
 /// The attempts of one request that have timed out at one node.
 #[derive(Clone, Copy, Default)]
 struct Timeouts {
@@ -90,7 +98,8 @@ pub struct Attempts<'a> {
     /// The member after which to resume in the client's list once a member outside the list has been tried. Initially
     /// this is the first member that named a leader, and later the member that was tried last.
     turn: Option<NodeId>,
-    last: Option<String>,
+    /// The last error.
+    last: Option<Cause>,
 }
 
 impl<'a> Attempts<'a> {
@@ -129,7 +138,7 @@ impl<'a> Attempts<'a> {
     /// Makes one attempt at `node` of `group`.
     pub async fn at(&mut self, group: &Group, node: NodeId) -> Attempt {
         if self.context.host().is_some_and(|host| !host.is_initialized()) {
-            self.note("this node is not a member of a group yet".to_owned());
+            self.note(ErrorCode::Unavailable, "this node is not a member of a group yet".to_owned());
             return Attempt::Again(None);
         }
         let Some(connection) = group.connection(node) else { return Attempt::Again(None) };
@@ -146,7 +155,10 @@ impl<'a> Attempts<'a> {
                 }
                 // Another node would not help, and most locks end within a commit.
                 Ok(pb::Reply { outcome: Some(reply::Outcome::Refused(refused)), .. }) if refused.locked => {
-                    self.note(format!("{}: {}", written(connection.address()), refused.detail));
+                    self.note(
+                        ErrorCode::KeyLocked,
+                        format!("{}: {}", written(connection.address()), refused.detail),
+                    );
                     if !Box::pin(self.context.wait_for_lock(&mut pause, self.deadline)).await {
                         return Attempt::Ended(self.refused(true));
                     }
@@ -156,7 +168,7 @@ impl<'a> Attempts<'a> {
         };
         let is_down = matches!(called, Err(Lost::NotSent(_) | Lost::Sent(_))) && connection.is_down();
         let is_repeated = is_down && self.failover.note_down(connection.address());
-        let (attempt, detail) = match called {
+        let (attempt, (code, detail)) = match called {
             Ok(reply) => match self.judge(group, node, reply) {
                 (Some(done @ Attempt::Ended(Outcome::Ok(_))), _) => return done,
                 other => other,
@@ -164,19 +176,22 @@ impl<'a> Attempts<'a> {
             // Quick retries at one dead node must not discredit the client's whole list.
             Err(Lost::NotSent(detail)) if is_repeated && node <= group.last_listed => {
                 group.turn(node);
-                (Some(Attempt::Again(None)), detail)
+                (Some(Attempt::Again(None)), cause_of(detail))
             }
             Err(Lost::NotSent(detail)) => {
                 group.forget(node);
-                (Some(Attempt::Again(None)), detail)
+                (Some(Attempt::Again(None)), cause_of(detail))
             }
             Err(Lost::Paused) => {
-                self.note(PAUSED.to_owned());
+                self.note(ErrorCode::Unavailable, PAUSED.to_owned());
                 return Attempt::Ended(self.refused(true));
             }
             Err(Lost::Crowded) => (
                 Some(Attempt::Again(None)),
-                "too many requests are queued on the connection to this node".to_owned(),
+                (
+                    ErrorCode::Unavailable,
+                    "too many requests are queued on the connection to this node".to_owned(),
+                ),
             ),
             Err(Lost::Sent(detail)) => {
                 group.turn(node);
@@ -194,18 +209,20 @@ impl<'a> Attempts<'a> {
                 if !self.has_time() && self.last.is_some() {
                     return Attempt::Again(None);
                 }
-                (Some(Attempt::Again(None)), detail)
+                (Some(Attempt::Again(None)), cause_of(detail))
             }
-            Err(Lost::TurnedAway(detail))
-                if ErrorCode::from_message(&detail) == Some(ErrorCode::WrongCluster) =>
-            {
-                group.forget(node);
-                self.has_met_other_cluster = true;
-                (None, detail)
+            Err(Lost::TurnedAway(detail)) => {
+                let (code, detail) = cause_of(detail);
+                if code == ErrorCode::WrongCluster {
+                    group.forget(node);
+                    self.has_met_other_cluster = true;
+                }
+                (None, (code, detail))
             }
-            Err(Lost::TurnedAway(detail) | Lost::Barred(detail)) => (None, detail),
+            Err(Lost::Barred(detail)) => (None, cause_of(detail)),
+            Err(Lost::TooLarge(detail)) => (None, (ErrorCode::RequestTooLarge, detail)),
         };
-        self.note(format!("{}: {detail}", written(connection.address())));
+        self.note(code, format!("{}: {detail}", written(connection.address())));
         if self.request.session.is_some() && !self.maybe_taken {
             self.request.conclude(Conclusion::NotYetExecuted, self.context);
         }
@@ -269,7 +286,7 @@ impl<'a> Attempts<'a> {
         let bytes = request.encoded_len();
         if bytes > REQUEST_BYTES_MAX {
             let detail = format!("the request has {bytes} bytes; at most {REQUEST_BYTES_MAX} are allowed");
-            return Err(Lost::TurnedAway(detail));
+            return Err(Lost::TooLarge(detail));
         }
         let mut start = Start {
             at: started,
@@ -372,26 +389,29 @@ impl<'a> Attempts<'a> {
     }
 
     /// Returns what `reply` means, or `None` if `node` will never take the request; and the reason.
-    fn judge(&mut self, group: &Group, node: NodeId, reply: pb::Reply) -> (Option<Attempt>, String) {
+    fn judge(&mut self, group: &Group, node: NodeId, reply: pb::Reply) -> (Option<Attempt>, Cause) {
         group.heard(node, reply.outcome.as_ref());
         let refused = match reply.outcome {
             Some(reply::Outcome::Done(done)) => {
                 if !self.request.is_stale_read() {
                     group.first.store(node.0, Ordering::Relaxed);
                 }
-                return (Some(Attempt::Ended(Outcome::Ok(done))), String::new());
+                return (Some(Attempt::Ended(Outcome::Ok(done))), (ErrorCode::Rejected, String::new()));
             }
             Some(reply::Outcome::Unknown(unknown)) => {
                 self.maybe_taken |= self.request.session.is_some();
                 let referral = Referral::new(unknown.leader, &unknown.leader_address);
-                return (Some(Attempt::Again(referral)), unknown.detail);
+                return (Some(Attempt::Again(referral)), cause_of(unknown.detail));
             }
             Some(reply::Outcome::Refused(refused)) => refused,
             None => {
                 self.maybe_taken |= self.request.session.is_some();
                 return (
                     Some(Attempt::Again(None)),
-                    "the node's reply contains neither a result nor an error".to_owned(),
+                    (
+                        ErrorCode::Unavailable,
+                        "the node's reply contains neither a result nor an error".to_owned(),
+                    ),
                 );
             }
         };
@@ -401,6 +421,7 @@ impl<'a> Attempts<'a> {
             self.lacked_time = Some(node);
             self.make_time_for_longer_attempt();
         }
+        let code = refused.error_code();
         let attempt = match refused.reason() {
             RefusedReason::RefusedNotLeader
             | RefusedReason::RefusedOverloaded
@@ -410,16 +431,12 @@ impl<'a> Attempts<'a> {
             }
             RefusedReason::RefusedElsewhere => Attempt::Elsewhere(ConfigNum(refused.config)),
             RefusedReason::RefusedNotArrived => Attempt::NotArrived,
-            RefusedReason::RefusedMalformed
-                if ErrorCode::from_message(&refused.detail) == Some(ErrorCode::WrongShard) =>
-            {
-                Attempt::OtherShard
-            }
-            RefusedReason::RefusedNotServed => return (None, refused.detail),
+            RefusedReason::RefusedMalformed if code == ErrorCode::WrongShard => Attempt::OtherShard,
+            RefusedReason::RefusedNotServed => return (None, (code, refused.detail)),
             RefusedReason::RefusedFull
             | RefusedReason::RefusedSessionsFull
             | RefusedReason::RefusedNotUpgraded => {
-                self.note(refused.detail.clone());
+                self.note(code, refused.detail.clone());
                 Attempt::Ended(self.refused(true))
             }
             reason => {
@@ -427,20 +444,23 @@ impl<'a> Attempts<'a> {
                 {
                     session.forget(&self.request.operation);
                 }
-                self.note(refused.detail.clone());
+                self.note(code, refused.detail.clone());
                 Attempt::Ended(self.turned_down())
             }
         };
-        (Some(attempt), refused.detail)
+        (Some(attempt), (code, refused.detail))
     }
 
-    fn last(&self) -> &str {
-        self.last.as_deref().unwrap_or("no node could be contacted")
+    fn last(&self) -> (ErrorCode, &str) {
+        match &self.last {
+            Some((code, detail)) => (*code, detail),
+            None => (ErrorCode::Unavailable, "no node could be contacted"),
+        }
     }
 
     /// Remembers the last error.
-    pub fn note(&mut self, detail: String) {
-        self.last = Some(detail);
+    pub fn note(&mut self, code: ErrorCode, detail: String) {
+        self.last = Some((code, detail));
     }
 
     /// Returns the next node of `group` to try, backing off first if that helps. The first redirect to a leader is
@@ -451,10 +471,11 @@ impl<'a> Attempts<'a> {
             self.turn.get_or_insert(node);
         }
         if let (None, Some(Referral { leader, address: None })) = (followed, referral) {
-            self.note(format!(
-                "{}; the leader is {leader}, so add its address to the list of nodes",
-                self.last()
-            ));
+            let (code, last) = self.last();
+            self.note(
+                code,
+                format!("{last}; the leader is {leader}, so add its address to the list of nodes"),
+            );
         }
         let is_first_redirect = followed.is_some() && self.backoff_ms <= self.context.options.backoff_ms.0;
         match self.failover.retry(|| Some(group.lock().get(&followed?)?.address())) {
@@ -513,22 +534,22 @@ impl<'a> Attempts<'a> {
 
     /// The outcome after a refusal that ends the attempts. With `unavailable`, the same may be taken later.
     fn refused(&self, unavailable: bool) -> Outcome<pb::Done> {
-        let detail = self.last();
+        let (code, detail) = self.last();
         if self.maybe_taken {
             Outcome::Unknown(format!("an earlier attempt may have been executed; last attempt: {detail}"))
         } else {
-            Outcome::Refused(Refused { unavailable, detail: detail.to_owned() })
+            Outcome::Refused(Refused::new(code, unavailable, detail))
         }
     }
 
     /// The outcome if no attempt got a response in time.
     pub fn given_up(&self) -> Outcome<pb::Done> {
-        let last = self.last();
+        let (code, last) = self.last();
         if self.maybe_taken {
             Outcome::Unknown(format!("no answer before the deadline; last attempt: {last}"))
         } else {
             let detail = format!("no node accepted the request before the deadline; last attempt: {last}");
-            Outcome::Refused(Refused { unavailable: true, detail })
+            Outcome::Refused(Refused::new(code, true, detail))
         }
     }
 }

@@ -156,7 +156,7 @@ impl Router for Fated {
                     }
                     return match maybe_taken {
                         true => Outcome::Unknown(detail),
-                        false => Outcome::Refused(Refused { unavailable: false, detail }),
+                        false => Outcome::Refused(Refused::new(reason.implied_code(), false, detail)),
                     };
                 }
             };

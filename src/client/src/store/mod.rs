@@ -227,7 +227,7 @@ impl Store {
                 Some(Did::CasMismatch(_)) => Written::ConditionFailed,
                 Some(Did::IdempotencyKeyReused(_)) => Written::IdempotencyKeyReused,
                 Some(Did::Refused(detail)) => {
-                    return Outcome::Refused(Refused { unavailable: false, detail });
+                    return Outcome::Refused(Refused::of_result(detail));
                 }
                 other => return unexpected(&other),
             };

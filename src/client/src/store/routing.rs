@@ -34,7 +34,7 @@ impl Client {
             let outcome = operation(shard).await;
             mutate!(self.context.options.mutants, (),
                 GatewayUnknownAsNotExecuted if matches!(outcome, Outcome::Unknown(_)) =>
-                    return Outcome::Refused(Refused { unavailable: true, detail: "timed out".to_owned() }));
+                    return Outcome::Refused(Refused::unavailable("timed out")));
             if !matches!(outcome, Outcome::Refused(_)) {
                 return outcome;
             }

@@ -71,7 +71,7 @@ fn result_of(outcome: Outcome<kv::Done>) -> Result<StepResult, Error> {
         Some(done::Result::Mutation(mutation)) => match mutation.result {
             Some(Did::Step(result)) => Outcome::Ok(Some(*result)),
             Some(Did::IdempotencyKeyReused(_)) => Outcome::Ok(None),
-            Some(Did::Refused(detail)) => Outcome::Refused(Refused { unavailable: false, detail }),
+            Some(Did::Refused(detail)) => Outcome::Refused(Refused::of_result(detail)),
             other => unexpected(&other),
         },
         other => unexpected(&other),

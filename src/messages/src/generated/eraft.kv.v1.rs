@@ -635,6 +635,9 @@ pub struct Refused {
     /// with REFUSED_OVERLOADED: a transaction has locked a key, so repeat the request soon at this node
     #[prost(bool, tag = "9")]
     pub locked: bool,
+    /// the name of the error code in docs/reference/ERRORS.md; empty if `reason` and `locked` imply it
+    #[prost(string, tag = "10")]
+    pub code: ::prost::alloc::string::String,
 }
 /// The outcome is unknown: the request may have been executed, or may be executed later.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

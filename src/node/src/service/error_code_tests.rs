@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::machines::services::NodePipeline;
 use super::pipeline::requests::tests::{CLIENT, put, request, serve_with};
 use super::pipeline::route::Mismatch;
-use super::{Action, RateLimiter, Served};
+use super::{Action, RateLimiter, Refusal, Served};
 use crate::replica::Options;
 use eraft_base::errors::ErrorCode;
 use eraft_base::mutants::Mutants;
@@ -16,7 +16,7 @@ use eraft_env::caller::Caller;
 use eraft_machine::application::{Application, ApplicationAnswer, ApplicationMachine};
 use eraft_machine::ctrler::{CtrlerLimits, CtrlerMachine};
 use eraft_machine::kv::{KvLimits, KvMachine, VALUE_BYTES_CEILING};
-use eraft_machine::shardkv::{NotServed, ShardMachine, ShardReply};
+use eraft_machine::shardkv::{NotServed, OTHER_SHARD, ShardMachine, ShardReply};
 use eraft_machine::view::{Batch, View, ViewError};
 use eraft_proto::kv as pb;
 use eraft_proto::kv::request::Operation;
@@ -41,10 +41,16 @@ fn execute(operation: mutation::Operation) -> Operation {
     Operation::Execute(pb::Execute { mutation, ..pb::Execute::default() })
 }
 
+/// Returns the code of `refusal`, after checking that a client of 0.1.8 finds the same code in the text.
+fn checked_code(refusal: &Refusal) -> Option<ErrorCode> {
+    assert_eq!(ErrorCode::from_message(&refusal.detail), Some(refusal.code), "{refusal:?}");
+    Some(refusal.code)
+}
+
 /// Returns the code with which `machine` rejects `operation` before it reaches the log.
 fn code_of(machine: &impl Served, operation: Operation) -> Option<ErrorCode> {
     let Action::Refused(refusal) = machine.take(operation, None) else { return None };
-    ErrorCode::from_message(&refusal.detail)
+    checked_code(&refusal)
 }
 
 /// Sends requests until one is refused, and returns the code of the refusal.
@@ -56,7 +62,9 @@ async fn first_refusal(service: &NodePipeline, next: fn(u64) -> pb::Request) -> 
         if let Some(reply::Outcome::Refused(refused)) =
             service.answer(next(sequence), &caller, None).await.outcome
         {
-            return ErrorCode::from_message(&refused.detail);
+            let in_text = ErrorCode::from_message(&refused.detail);
+            assert_eq!(in_text, Some(pb::Refused { detail: String::new(), ..refused }.error_code()));
+            return in_text;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -77,7 +85,7 @@ fn oversized_requests_and_answers_have_codes() {
     let command = execute(mutation::Operation::Application(large().into()));
     assert_eq!(code_of(&ApplicationMachine(Empty), command), Some(ErrorCode::RequestTooLarge));
     let answer = ApplicationMachine::<Empty>::answered(ApplicationAnswer::Read(large()), Index(1));
-    assert_eq!(ErrorCode::from_message(&answer.unwrap_err().detail), Some(ErrorCode::ReplyTooLarge));
+    assert_eq!(checked_code(&answer.unwrap_err()), Some(ErrorCode::ReplyTooLarge));
 }
 
 #[test]
@@ -102,19 +110,24 @@ fn unserved_shards_have_codes() {
         [(NotServed::Elsewhere, ErrorCode::ShardMoved), (NotServed::NotArrived, ErrorCode::ShardMigrating)]
     {
         let refusal = ShardMachine::told(ShardReply::NotServed { why, config: ConfigNum(3) }).unwrap_err();
-        assert_eq!(ErrorCode::from_message(&refusal.detail), Some(code));
+        assert_eq!(checked_code(&refusal), Some(code));
     }
+    let refusal = ShardMachine::told(ShardReply::Refused(OTHER_SHARD.to_owned())).unwrap_err();
+    assert_eq!(checked_code(&refusal), Some(ErrorCode::WrongShard));
 }
 
 #[tokio::test]
 async fn requests_for_another_cluster_have_the_code_wrong_cluster() {
     let (expected, own) = (GroupIdentity::default(), GroupIdentity::default());
-    for message in [
-        serve_with(Options::default()).await.check_cluster("other").unwrap_err(),
-        Mismatch::Group { expected, own }.to_string(),
-        Mismatch::Cluster { expected, own }.to_string(),
+    let message = serve_with(Options::default()).await.check_cluster("other").unwrap_err();
+    assert_eq!(ErrorCode::from_message(&message), Some(ErrorCode::WrongCluster), "{message}");
+    for mismatch in [
+        Mismatch::Group { expected, own },
+        Mismatch::Cluster { expected, own },
+        Mismatch::OtherCluster { expected: 1, own: 2 },
+        Mismatch::Receiver { registered: expected, own },
     ] {
-        assert_eq!(ErrorCode::from_message(&message), Some(ErrorCode::WrongCluster), "{message}");
+        assert_eq!(checked_code(&mismatch.into()), Some(ErrorCode::WrongCluster));
     }
 }
 

@@ -180,9 +180,7 @@ impl ApiClient {
             vec![pb::Request { deadline_ms: 0, ..get }; 2 * self.limits.requests_per_second as usize];
         let outcomes = self.exchange(node, Some(caller.clone()), requests).await?;
         let is_limited = |outcome: &reply::Outcome| match outcome {
-            reply::Outcome::Refused(it) => {
-                ErrorCode::from_message(&it.detail) == Some(ErrorCode::RateLimited)
-            }
+            reply::Outcome::Refused(it) => it.error_code() == ErrorCode::RateLimited,
             _ => false,
         };
         let (limited, admitted): (Vec<_>, Vec<_>) = outcomes.into_iter().flatten().partition(is_limited);

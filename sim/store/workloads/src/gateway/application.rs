@@ -137,7 +137,9 @@ impl Application {
             if (is_unknown && !has_key) || world.time.elapsed() >= until {
                 return match is_unknown {
                     true => Outcome::Unknown(failure.to_string()),
-                    false => Outcome::Refused(Refused { unavailable: true, detail: failure.to_string() }),
+                    false => {
+                        Outcome::Refused(Refused::new(ErrorCode::Unavailable, true, failure.to_string()))
+                    }
                 };
             }
             sleep(AGAIN).await;

@@ -171,10 +171,11 @@ impl Caller {
         let outcome = match &result {
             Ok(_) => eraft_client::Outcome::Ok(()),
             Err(Error::Unknown { message, .. }) => eraft_client::Outcome::Unknown(message.clone()),
-            Err(error) => eraft_client::Outcome::Refused(Refused {
-                unavailable: error.is_retryable(),
-                detail: error.to_string(),
-            }),
+            Err(error) => eraft_client::Outcome::Refused(Refused::new(
+                error.code(),
+                error.is_retryable(),
+                error.to_string(),
+            )),
         };
         watcher.call_ended(timed, Duration::MAX, &outcome);
         result

@@ -73,7 +73,7 @@ pub(super) fn check(_: Mutants, _: &mut Draw) -> Checked {
             same("a large command", command, is_too_large.then_some(RefusedReason::RefusedTooLarge)),
         )?;
         let answer = ApplicationMachine::<Shelf>::answered(ApplicationAnswer::Read(vec![0; bytes]), Index(1));
-        let code = answer.err().and_then(|refusal| ErrorCode::from_message(&refusal.detail));
+        let code = answer.err().map(|refusal| refusal.code);
         in_case(bytes, same("a large answer", code, is_too_large.then_some(ErrorCode::ReplyTooLarge)))?;
     }
     Ok(())

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::service::{Action, Refusal, Served, of_reply};
+use eraft_base::errors::ErrorCode;
 use eraft_base::types::{Index, ShardId};
 use eraft_machine::application::{Application, ApplicationAnswer, ApplicationMachine, ApplicationQuery};
 use eraft_machine::kv::{KvLimits, VALUE_BYTES_CEILING};
@@ -37,7 +38,7 @@ impl<A: Application> Served for ApplicationMachine<A> {
     fn answered(answer: ApplicationAnswer, index: Index) -> Result<(done::Result, u64), Refusal> {
         match answer {
             ApplicationAnswer::Read(answer) if answer.len() > VALUE_BYTES_CEILING => {
-                Err(too_large("answer", answer.len()))
+                Err(too_large("answer", answer.len()).with_code(ErrorCode::ReplyTooLarge))
             }
             ApplicationAnswer::Read(answer) => Ok((done::Result::Read(answer.into()), index.0)),
             ApplicationAnswer::Status(_) => Err(Refusal::malformed("unexpected response type")),
@@ -71,7 +72,7 @@ impl<A: Application> Served for ApplicationMachine<A> {
 fn refuse_early(execute: &Execute) -> Option<Refusal> {
     match execute.mutation.as_ref().and_then(|mutation| mutation.operation.as_ref()) {
         Some(mutation::Operation::Application(command)) if command.len() > VALUE_BYTES_CEILING => {
-            Some(too_large("command", command.len()))
+            Some(too_large("command", command.len()).with_code(ErrorCode::RequestTooLarge))
         }
         Some(mutation::Operation::Application(_)) => None,
         _ => Some(of_another_service()),

@@ -164,11 +164,11 @@ impl NodePipeline {
         let Some(Ok((registry, _))) = asked.await else {
             mutate!(self.handle.mutants(), (), FencingCheckFailsOpen => return Ok(()));
             let detail = "cannot verify the shard migration: the controllers did not answer";
-            return Err(refusal(id, RefusedReason::RefusedDeadline, detail, 0));
+            return Err(refusal(id, RefusedReason::RefusedDeadline, detail));
         };
         registry.of(group).check(found).map_err(|recorded| {
             let detail = Mismatch::Unrecorded { group, recorded, found }.to_string();
-            refusal(id, RefusedReason::RefusedForbidden, detail, 0)
+            refusal(id, RefusedReason::RefusedForbidden, detail)
         })
     }
 }

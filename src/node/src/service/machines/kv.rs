@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::txn;
 use crate::service::{Action, Refusal, Served, of_reply};
+use eraft_base::errors::ErrorCode;
 use eraft_base::types::{Index, ShardId};
 use eraft_machine::kv::{KvAnswer, KvLimits, KvMachine, KvQuery, KvReply, USER_PREFIX, VALUE_BYTES_CEILING};
 use eraft_machine::session::ExpiryQueue;
@@ -184,16 +185,22 @@ fn batch_too_large(limits: &KvLimits, puts: &[Put]) -> Option<Refusal> {
             "the batch has {} puts and {bytes} bytes; at most {BATCH_PUTS_MAX} puts and {BATCH_BYTES_MAX} bytes are allowed",
             puts.len()
         );
-        return Some(Refusal::new(RefusedReason::RefusedTooLarge, detail));
+        return Some(
+            Refusal::new(RefusedReason::RefusedTooLarge, detail).with_code(ErrorCode::RequestTooLarge),
+        );
     }
     puts.iter().find_map(|put| too_large(limits, &put.key, put.value.len()))
 }
 
 fn too_large(limits: &KvLimits, key: &[u8], value: usize) -> Option<Refusal> {
-    let checks = [("key", key.len(), limits.key_bytes_max), ("value", value, limits.value_bytes_max)];
-    let (what, bytes, bytes_max) = checks.into_iter().find(|(_, bytes, bytes_max)| bytes > bytes_max)?;
+    let checks = [
+        ("key", key.len(), limits.key_bytes_max, ErrorCode::KeyTooLarge),
+        ("value", value, limits.value_bytes_max, ErrorCode::ValueTooLarge),
+    ];
+    let (what, bytes, bytes_max, code) =
+        checks.into_iter().find(|(_, bytes, bytes_max, _)| bytes > bytes_max)?;
     let detail = format!("the {what} has {bytes} bytes; at most {bytes_max} are allowed");
-    Some(Refusal::new(RefusedReason::RefusedTooLarge, detail))
+    Some(Refusal::new(RefusedReason::RefusedTooLarge, detail).with_code(code))
 }
 
 fn no_application() -> Refusal {

@@ -4,8 +4,10 @@ use bytes::Bytes;
 
 use super::services::NodePipeline;
 use super::writes::mutation_of;
-use crate::replica::{Decision, Denial, Full};
-use crate::service::pipeline::replies::{denied, refusal};
+use crate::replica::{Decision, Denial};
+use crate::service::Refusal;
+use crate::service::pipeline::replies::{denied, refusal_of};
+use eraft_base::errors::ErrorCode;
 use eraft_base::types::{Index, Position, ShardId, Term};
 use eraft_env::timers::Moment;
 use eraft_machine::txn::{operations_of, transaction_of};
@@ -47,7 +49,7 @@ fn has_idempotency_key(command: &command::Operation) -> bool {
 
 /// A write that the group rejects, unless it turns out to be a retry.
 pub(crate) struct Blocked {
-    full: Full,
+    refusal: Refusal,
     has_idempotency_key: bool,
 }
 
@@ -62,15 +64,18 @@ impl NodePipeline {
     /// Returns `None` if the group has the space for `command`, or the command needs none.
     pub(crate) fn blocked(&self, command: &command::Operation) -> Option<Blocked> {
         let has_idempotency_key = has_idempotency_key(command);
-        let full = match self.handle.full() {
-            Some(full) if needs_room(command) => full,
-            full if has_idempotency_key => self
-                .services
-                .records
-                .full(self.handle.options().quota_bytes, full.is_some_and(|it| it.is_disk))?,
+        let (code, full) = match self.handle.full() {
+            Some(full) if needs_room(command) => {
+                (if full.is_disk { ErrorCode::DiskSpaceLow } else { ErrorCode::QuotaExceeded }, full)
+            }
+            full if has_idempotency_key => {
+                let (quota, is_disk) = (self.handle.options().quota_bytes, full.is_some_and(|it| it.is_disk));
+                (ErrorCode::QuotaExceeded, self.services.records.full(quota, is_disk)?)
+            }
             _ => return None,
         };
-        Some(Blocked { full, has_idempotency_key })
+        let refusal = Refusal::new(RefusedReason::RefusedFull, full.why).with_code(code);
+        Some(Blocked { refusal, has_idempotency_key })
     }
 
     /// Returns the refusal of the request `id`, unless a dry run shows that its `entry` would write no key. A retry must get
@@ -79,7 +84,7 @@ impl NodePipeline {
     pub(crate) async fn admit_blocked(
         &self,
         id: u64,
-        Blocked { full, has_idempotency_key }: Blocked,
+        Blocked { refusal, has_idempotency_key }: Blocked,
         entry: Bytes,
         shard: Option<ShardId>,
         deadline: Moment,
@@ -104,6 +109,6 @@ impl NodePipeline {
                 _ => false,
             },
         };
-        if writes_nothing { Ok(()) } else { Err(refusal(id, RefusedReason::RefusedFull, full.why, 0)) }
+        if writes_nothing { Ok(()) } else { Err(refusal_of(id, refusal)) }
     }
 }

@@ -7,7 +7,7 @@ use super::services::NodePipeline;
 use crate::replica::Service;
 use crate::service::Refusal;
 use crate::service::pipeline::flow::{Call, Flow};
-use crate::service::pipeline::replies::{accepted, refusal, refusal_of};
+use crate::service::pipeline::replies::{accepted, refusal_of};
 use eraft_base::types::ShardId;
 use eraft_env::permissions::Permissions;
 use eraft_env::timers::Moment;
@@ -20,7 +20,7 @@ impl NodePipeline {
     pub(super) fn check_other_group(self: &Arc<Self>, mut call: Call) -> Flow<Call> {
         let id = call.responder.id();
         if let Err(mismatch) = self.check_identities(&mut call.operation) {
-            return Flow::reply(call.responder, refusal(id, mismatch.reason(), mismatch.to_string(), 0));
+            return Flow::reply(call.responder, refusal_of(id, mismatch.into()));
         }
         match (&mut call.operation, self.identity.service) {
             (Operation::Report(report), Service::Ctrler) => {

@@ -15,6 +15,7 @@ use crate::service::pipeline::answered::{Answered, Begun};
 use crate::service::pipeline::flow::Work;
 use crate::service::pipeline::replies::refusal_of;
 use crate::service::pipeline::requests::Services;
+use eraft_base::errors::ErrorCode;
 use eraft_base::types::{GroupId, NodeId, ShardId};
 use eraft_client::Controllers;
 use eraft_env::caller::Caller;
@@ -96,7 +97,7 @@ impl NodePipeline {
             let is_leader = self.handle.leadership().term().is_some();
             let reason =
                 if is_leader { RefusedReason::RefusedOverloaded } else { RefusedReason::RefusedNotLeader };
-            return Err(Refusal::new(reason, detail));
+            return Err(Refusal::new(reason, detail).with_code(ErrorCode::Unavailable));
         }
         writes::scope_idempotency(asked, caller, &self.handle);
         limited::scope_session(asked, caller);

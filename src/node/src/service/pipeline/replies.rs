@@ -14,18 +14,12 @@ pub(crate) fn accepted(id: u64, result: done::Result, index: u64) -> pb::Reply {
     }
 }
 
-pub(crate) fn refusal(id: u64, reason: RefusedReason, detail: impl Into<String>, leader: u64) -> pb::Reply {
-    let detail = detail.into();
-    let refused = pb::Refused { reason: reason.into(), detail, leader, ..Default::default() };
-    pb::Reply { id, outcome: Some(reply::Outcome::Refused(refused)), cluster: 0 }
+pub(crate) fn refusal(id: u64, reason: RefusedReason, detail: impl Into<String>) -> pb::Reply {
+    refusal_of(id, Refusal::new(reason, detail))
 }
 
-pub(crate) fn refusal_of(id: u64, Refusal { reason, detail, config }: Refusal) -> pb::Reply {
-    // Clients of all releases retry a request that was rejected as overloaded.
-    let locked = reason == RefusedReason::RefusedLocked;
-    let reason = if locked { RefusedReason::RefusedOverloaded } else { reason };
-    let refused =
-        pb::Refused { reason: reason.into(), detail, config: config.0, locked, ..Default::default() };
+pub(crate) fn refusal_of(id: u64, Refusal { reason, code, detail, config }: Refusal) -> pb::Reply {
+    let refused = pb::Refused { config: config.0, ..pb::Refused::new(reason, code, detail) };
     pb::Reply { id, outcome: Some(reply::Outcome::Refused(refused)), cluster: 0 }
 }
 
@@ -42,7 +36,8 @@ pub(crate) fn denied(id: u64, denial: &Denial) -> pb::Reply {
         Denial::Deadline => (RefusedReason::RefusedDeadline, 0),
         Denial::Unhealthy => (RefusedReason::RefusedUnhealthy, 0),
     };
-    refusal(id, reason, denial.to_string(), leader)
+    let refused = pb::Refused { leader, ..pb::Refused::new(reason, denial.code(), denial.to_string()) };
+    pb::Reply { id, outcome: Some(reply::Outcome::Refused(refused)), cluster: 0 }
 }
 
 /// The reply to a query that had this outcome.

@@ -13,7 +13,7 @@ use super::answered::{Answered, Begun, Responder, Watched};
 use super::erased::AnyServed;
 use super::flow::{Call, Flow, Work};
 use super::in_flight::InFlight;
-use super::replies::refusal;
+use super::replies::{refusal, refusal_of};
 use super::route::check_route;
 use super::stamps::Stamps;
 use super::{audit, load, measured};
@@ -22,6 +22,7 @@ use crate::replica::{Handle, Identity};
 use crate::service::admission::unsent::Unsent;
 use crate::service::admission::{access, limited};
 use crate::service::{RateLimiter, Refusal};
+use eraft_base::errors::ErrorCode;
 use eraft_base::types::{NodeId, ShardId};
 use eraft_client::Epochs;
 use eraft_env::Env;
@@ -109,7 +110,7 @@ impl<S: Services> Pipeline<S> {
         match pb::Request::decode(bytes) {
             Ok(request) => S::serve(self, with_default_trace(request, trace), caller, answered),
             Err(error) => {
-                let reply = refusal(0, RefusedReason::RefusedMalformed, error.to_string(), 0);
+                let reply = refusal(0, RefusedReason::RefusedMalformed, error.to_string());
                 answered.add(Begun::default(), reply);
                 None
             }
@@ -257,7 +258,7 @@ impl<S: Services> Pipeline<S> {
             return Ok(());
         }
         let reason = "this client exceeded the node's per-client rate limit (--client-requests-max)";
-        Err(Refusal::new(RefusedReason::RefusedOverloaded, reason))
+        Err(Refusal::new(RefusedReason::RefusedOverloaded, reason).with_code(ErrorCode::RateLimited))
     }
 
     /// Adds the leader's address to a reply that names the leader, because the client may know only this node's. A
@@ -270,7 +271,7 @@ impl<S: Services> Pipeline<S> {
             refused.cluster = self.permanent_cluster_id();
             refused.not_member = self.handle.has_left();
             if let Some(notice) = self.handle.fence_notice() {
-                refused.detail = notice;
+                (refused.code, refused.detail) = (ErrorCode::Fenced.to_string(), notice);
             }
         }
         let (leader, address) = match &mut reply.outcome {
@@ -289,7 +290,7 @@ impl<S: Services> Pipeline<S> {
     /// Refuses a request that has no time left or no operation, or whose route names another cluster, group or epoch.
     pub(crate) fn validate(&self, request: pb::Request, responder: Responder) -> Flow<Call> {
         let refuse =
-            |responder, reason, detail: &str| Flow::reply(responder, refusal(request.id, reason, detail, 0));
+            |responder, reason, detail: &str| Flow::reply(responder, refusal(request.id, reason, detail));
         if request.deadline_ms == 0 {
             return refuse(responder, RefusedReason::RefusedDeadline, "the request deadline was exceeded");
         }
@@ -302,7 +303,7 @@ impl<S: Services> Pipeline<S> {
             && let Err(mismatch) =
                 check_route(route, &operation, self.handle.identities(), &self.epochs, self.handle.mutants())
         {
-            return refuse(responder, mismatch.reason(), &mismatch.to_string());
+            return Flow::reply(responder, refusal_of(request.id, mismatch.into()));
         }
         Flow::Next(Call { operation, shard: request.shard.map(ShardId), deadline, responder })
     }

@@ -1,5 +1,7 @@
 //! Checks the cluster, the sender and the receiver that every request names in its route.
 
+use super::served::Refusal;
+use eraft_base::errors::ErrorCode;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::GroupId;
 use eraft_client::{Controllers, Epochs};
@@ -45,16 +47,17 @@ pub(crate) enum Mismatch {
     FormerControllers,
 }
 
-impl Mismatch {
-    pub(crate) fn reason(self) -> RefusedReason {
-        match self {
+impl From<Mismatch> for Refusal {
+    fn from(mismatch: Mismatch) -> Self {
+        let (reason, code) = match mismatch {
             // Either side may not have heard of a registration yet. The sender tries other nodes, and fetches the config again.
-            Self::Receiver { .. }
-            | Self::Sender { .. }
-            | Self::OtherControllers
-            | Self::FormerControllers => RefusedReason::RefusedUnhealthy,
-            _ => RefusedReason::RefusedNotServed,
-        }
+            Mismatch::Receiver { .. } => (RefusedReason::RefusedUnhealthy, ErrorCode::WrongCluster),
+            Mismatch::Sender { .. } | Mismatch::OtherControllers | Mismatch::FormerControllers => {
+                (RefusedReason::RefusedUnhealthy, ErrorCode::Unavailable)
+            }
+            _ => (RefusedReason::RefusedNotServed, ErrorCode::WrongCluster),
+        };
+        Self::new(reason, mismatch.to_string()).with_code(code)
     }
 }
 

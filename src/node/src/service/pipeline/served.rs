@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 
+use eraft_base::errors::ErrorCode;
 use eraft_base::types::{ConfigNum, Index, ShardId};
 use eraft_machine::StateMachine;
 use eraft_machine::session::{ExpiryQueue, Reply};
@@ -109,6 +110,8 @@ pub enum Action<Q> {
 pub struct Refusal {
     /// The kind of reason.
     pub reason: RefusedReason,
+    /// The cause that the client reports to its caller.
+    pub code: ErrorCode,
     /// A human-readable description of the reason.
     pub detail: String,
     /// The config that the group has adopted, for a shard group.
@@ -116,9 +119,14 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    /// A refusal of the kind `reason`, with the human-readable explanation `detail`.
+    /// A refusal of the kind `reason`, with the human-readable explanation `detail` and the code that `reason` implies.
     pub fn new(reason: RefusedReason, detail: impl Into<String>) -> Self {
-        Self { reason, detail: detail.into(), config: ConfigNum(0) }
+        Self { reason, code: reason.implied_code(), detail: detail.into(), config: ConfigNum(0) }
+    }
+
+    /// Replaces the code that the reason implies.
+    pub fn with_code(self, code: ErrorCode) -> Self {
+        Self { code, ..self }
     }
 
     /// A refusal of a malformed request.
@@ -126,8 +134,10 @@ impl Refusal {
         Self::new(RefusedReason::RefusedMalformed, detail)
     }
 
+    /// A refusal of a caller that failed a check with the message `detail`.
     pub(crate) fn forbidden(detail: String) -> Self {
-        Self::new(RefusedReason::RefusedForbidden, detail)
+        let code = ErrorCode::from_message(&detail).unwrap_or(ErrorCode::PermissionDenied);
+        Self::new(RefusedReason::RefusedForbidden, detail).with_code(code)
     }
 
     /// A refusal of a request for another service.

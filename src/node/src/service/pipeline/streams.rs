@@ -93,7 +93,7 @@ impl<S: Services> Pipeline<S> {
         })) = reply.outcome
             && !self.unsent.make_room(reply.encoded_len())
         {
-            *reply = refusal(reply.id, RefusedReason::RefusedOverloaded, NO_ROOM, 0);
+            *reply = refusal(reply.id, RefusedReason::RefusedOverloaded, NO_ROOM);
         }
         if let Some(cluster) = unverified {
             if *cluster == 0 {

@@ -19,9 +19,10 @@ use eraft_base::types::{ConfigNum, GroupId, Index, ShardId};
 use eraft_machine::kv::KvMachine;
 use eraft_machine::session::ExpiryQueue;
 use eraft_machine::shardkv::{
-    BEHIND_ALL, CHUNK_LIMIT, Held, LIVE_START, NotServed, Pulled, SIZE_ONLY, ShardAnswer, ShardMachine,
-    ShardQuery, ShardReply, TenureId,
+    BEHIND_ALL, CHUNK_LIMIT, Held, LIVE_START, NotServed, OTHER_SHARD, Pulled, SIZE_ONLY, ShardAnswer,
+    ShardMachine, ShardQuery, ShardReply, TenureId,
 };
+use eraft_machine::txn::LOCKED;
 use eraft_machine::view::{PageLimit, View, ViewError};
 use eraft_proto::kv::{Command, Limits, RefusedReason, done, request};
 use eraft_proto::shardkv::{self, command};
@@ -92,7 +93,7 @@ impl Served for ShardMachine {
             ShardReply::Kv(reply, _) => of_reply(reply),
             ShardReply::NotServed { why, config } => Err(not_served(why, config)),
             ShardReply::Done => Ok(done::Result::Confirmed(true)),
-            ShardReply::Refused(detail) => Err(Refusal::malformed(detail)),
+            ShardReply::Refused(detail) => Err(refused(detail)),
             ShardReply::Adopted(_) | ShardReply::Inserted(_) => {
                 Err(Refusal::malformed("this operation is not available to clients"))
             }
@@ -122,13 +123,7 @@ impl Served for ShardMachine {
                 let answer = ctrlerpb::Answer { config, latest: num, oldest: num, ..Default::default() };
                 Ok((done::Result::Query(answer), index.0))
             }
-            // The enum is released, so it has no variant for this.
-            ShardAnswer::Refused(detail)
-                if ErrorCode::from_message(&detail) == Some(ErrorCode::KeyLocked) =>
-            {
-                Err(Refusal::locked())
-            }
-            ShardAnswer::Refused(detail) => Err(Refusal::malformed(detail)),
+            ShardAnswer::Refused(detail) => Err(refused(detail)),
             ShardAnswer::Chores(_)
             | ShardAnswer::Held(_)
             | ShardAnswer::Standing { .. }
@@ -234,6 +229,15 @@ fn no_shard(group: GroupId) -> Refusal {
     Refusal::not_served(&format!(
         "this node belongs to group {group} of a sharded cluster; connect through the controllers with --ctrlers"
     ))
+}
+
+/// Translates a refusal of the state machine.
+fn refused(detail: String) -> Refusal {
+    match detail.as_str() {
+        LOCKED => Refusal::locked(),
+        OTHER_SHARD => Refusal::malformed(detail).with_code(ErrorCode::WrongShard),
+        _ => Refusal::malformed(detail),
+    }
 }
 
 fn not_served(why: NotServed, config: ConfigNum) -> Refusal {

@@ -21,10 +21,12 @@ mod worker;
 use crate::replica::LogVersion;
 use crate::replica::{Denial, Handle};
 use crate::service::Refusal;
+use eraft_base::errors::ErrorCode;
 use eraft_base::mutants::mutate;
 use eraft_env::timers::Clock;
 use eraft_machine::txn::{
-    CLOCK_VERSION_MAX, LOG_VERSION_OPEN_TURNS, check_step, clock_at, keeps_ttl, load_state, transaction_of,
+    CLOCK_VERSION_MAX, Invalid, LOG_VERSION_OPEN_TURNS, check_step, clock_at, keeps_ttl, load_state,
+    transaction_of,
 };
 use eraft_machine::view::{View, ViewError};
 use eraft_proto::kv::{self, RefusedReason, done, mutation_result};
@@ -62,7 +64,8 @@ pub(crate) fn state_at(
 
 /// Returns the reason why a client's `step` must not enter the log.
 pub(crate) fn invalid(step: &pb::Step) -> Option<Refusal> {
-    let detail = match check_step(step) {
+    let checked = check_step(step);
+    let detail = match checked {
         Err(invalid) => invalid.to_string(),
         Ok(()) if matches!(step.kind, Some(Kind::Tick(_))) => "only the leader may propose a tick".to_owned(),
         Ok(()) if matches!(step.kind, Some(Kind::Untrack(_) | Kind::Acquire(_) | Kind::Heartbeat(_))) => {
@@ -70,8 +73,10 @@ pub(crate) fn invalid(step: &pb::Step) -> Option<Refusal> {
         }
         Ok(()) => return None,
     };
+    let code =
+        if checked == Err(Invalid::Malformed) { ErrorCode::UpgradeRequired } else { ErrorCode::Rejected };
     // A client of 0.1.8 takes "malformed" to mean that the node is too old to decode the step.
-    Some(Refusal::new(RefusedReason::RefusedTooLarge, detail))
+    Some(Refusal::new(RefusedReason::RefusedTooLarge, detail).with_code(code))
 }
 
 /// Returns the stamp for a step that this node proposes now. Without a term, the replica refuses the step and names the leader.
