@@ -44,7 +44,6 @@
 //! them with `Default` or their constructor, such as [`client::ClientOptions::new`], and then set the fields you need.
 
 #[cfg(not(madsim))]
-#[doc(hidden)] // the `eraft` binary
 pub mod cli;
 
 /// The client. Start with `connect`, which returns a [`Store`](client::Store).
@@ -103,7 +102,9 @@ pub mod machine {
 
     /// The reads and writes of a state machine.
     pub mod view {
-        pub use eraft_machine::view::{Batch, KeyBounds, KeyRange, PageLimit, Pair, View, ViewError};
+        pub use eraft_machine::view::{
+            Batch, KeyBounds, KeyRange, PageLimit, Pair, View, ViewError, Visitor,
+        };
     }
 }
 

@@ -1,6 +1,7 @@
-//! The `eraft` command line: command definitions, argument parsing and process setup.
+//! The `eraft` command line. A program that calls [`main`] behaves like the `eraft` binary. The feature `mutants` adds entry points for
+//! eraft's own tests, which any release may change.
 //!
-//! Scripts may rely on the exit codes (`failure.rs`), on the fields of JSON output, on one line on standard error for a
+//! Scripts may rely on the exit codes, on the fields of JSON output, on one line on standard error for a
 //! failure, and on `ERAFT_<FLAG>` in the environment for every flag.
 
 mod cluster;
@@ -22,7 +23,6 @@ use clap::error::ErrorKind;
 use clap::{ArgAction, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 #[cfg(feature = "mutants")]
-#[doc(hidden)]
 pub use common::embedded::{Ended, run_embedded};
 use common::failure::{Code, Failure};
 use common::output::{Format, Output};

@@ -8,6 +8,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eraft_env::LinkExt as _;
 use eraft_env::caller::Role;
 use eraft_machine::kv::ETag;
 use eraft_node::process::tls::issue::{Pair, Subject, certificate};

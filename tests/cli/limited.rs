@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use eraft_client::store::Store;
+use eraft_env::LinkExt as _;
 use eraft_launcher::without_settings;
 use eraft_node::process::tls::{Files, Own};
 use eraft_proto::kv::{self as pb, done, kv_client::KvClient, reply, request};

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use eraft_client::internal::*;
 use eraft_client::store::{Compare, Events, Op, PrefixWatch, Transaction};
 use eraft_client::{Bytes, Error, ErrorCode, Store};
 use eraft_machine::kv::KvMachine;

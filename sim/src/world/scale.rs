@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use eraft_base::mutants::Mutants;
+use eraft_client::internal::*;
 use eraft_client::store::{Op, Transaction};
 use eraft_client::{Client, ClientOptions, Env, Store};
 use eraft_env::link::{Channel, Party, Route};

@@ -12,6 +12,7 @@ use crate::cli::common::values::{Cluster, group_id};
 use eraft_base::types::GroupId;
 use eraft_client::{Client, Which};
 use eraft_ops::Connection;
+use eraft_ops::foreign::check_listed;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct GroupArgs {
@@ -97,7 +98,7 @@ impl GroupArgs {
             (Target::Ctrlers(ctrlers), Some(GroupName::Shard(group))) => {
                 let nodes = self.members(&ctrlers, group).await?;
                 let cluster = self.reach.connect(&Target::Ctrlers(ctrlers))?;
-                cluster.check_listed(nodes.nodes().into_values().collect()).await?;
+                check_listed(&cluster, nodes.nodes().into_values().collect()).await?;
                 nodes
             }
             (Target::Ctrlers(_), None) => {

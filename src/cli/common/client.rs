@@ -17,6 +17,7 @@ use eraft_env::Env;
 use eraft_env::trace::TraceId;
 use eraft_node::process;
 use eraft_node::process::shutdown::Signals;
+use eraft_ops::ConnectionExt as _;
 use eraft_ops::{Connection, client_options};
 use eraft_storage::leveldb::private;
 

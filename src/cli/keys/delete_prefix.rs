@@ -15,6 +15,7 @@ use crate::cli::common::values::{argument, shown};
 use crate::cli::keys::items::failed;
 use crate::cli::keys::single::{Text, print};
 use eraft_client::Store;
+use eraft_client::internal::*;
 use eraft_client::store::DeletionCounts;
 
 /// The time between two progress messages.

@@ -10,6 +10,7 @@ use crate::cli::common::output::{Output, note};
 use crate::cli::common::target::Fallback;
 use crate::cli::common::values::argument;
 use crate::cli::keys::deadlines::expires_at_ms;
+use eraft_client::internal::*;
 use eraft_env::timers::Clock;
 use eraft_ops::import::Line;
 use eraft_proto::txn::Item;

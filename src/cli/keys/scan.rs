@@ -10,6 +10,7 @@ use crate::cli::common::target::Fallback;
 use crate::cli::common::values::argument;
 use crate::cli::keys::deadlines::expires_at_ms;
 use crate::cli::keys::items::{column, failed, json_bytes, json_item};
+use eraft_client::internal::*;
 use eraft_client::store::{CallOptions, Item};
 use eraft_client::{Error, Store};
 use eraft_env::timers::Clock;

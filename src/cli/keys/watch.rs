@@ -14,6 +14,7 @@ use crate::cli::common::values::argument;
 use crate::cli::keys::items::{column, failed, json_bytes};
 use eraft_base::errors::ErrorCode;
 use eraft_client::Store;
+use eraft_client::internal::*;
 use eraft_client::store::{Cursor, Event, Events};
 
 /// The delay before an interrupted watch is resumed.

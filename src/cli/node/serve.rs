@@ -28,6 +28,7 @@ use eraft_machine::shardkv::ShardMachine;
 use eraft_node::process::logging::{LogFile, log_file, name_node};
 use eraft_node::process::panics::exit_now;
 use eraft_node::process::shutdown::Hangups;
+use eraft_node::process::{LocateExt as _, NodeBuilderExt as _};
 use eraft_node::process::{NodeBuilder, NodeParts, RunError, StartError, admin, drain_of, supervisor};
 use eraft_node::replica::{Options, Service};
 use eraft_node::service::Served;

@@ -1,37 +1,13 @@
 //! Batches of puts, which bulk loads use.
 
 use bytes::Bytes;
+use easy_ext::ext;
 
 use super::{Client, Outcome, Refused, Target, unexpected};
 use eraft_proto::kv::{Put, PutBatch, done, mutation, mutation_result};
 use eraft_proto::txn::{Action, Operation, Step, Transaction, step::Kind};
 
 impl Client {
-    /// Writes `pairs` atomically, with one log entry. In a sharded store, all keys must belong to one shard. The puts are not
-    /// recorded in the history.
-    #[doc(hidden)]
-    pub async fn put_batch(&self, pairs: impl IntoIterator<Item = (Bytes, Bytes)>) -> Outcome<()> {
-        let puts: Vec<Put> = pairs.into_iter().map(|(key, value)| Put { key, value }).collect();
-        let Some(first) = puts.first().map(|put| put.key.clone()) else { return Outcome::Ok(()) };
-        self.write_batch(first, mutation::Operation::PutBatch(PutBatch { puts })).await
-    }
-
-    /// Like [`Self::put_batch`], as a transaction. Each put has a time to live in milliseconds, or 0.
-    #[doc(hidden)]
-    pub async fn put_expiring(&self, puts: Vec<(Bytes, Bytes, u64)>) -> Outcome<()> {
-        let Some(first) = puts.first().map(|(key, ..)| key.clone()) else { return Outcome::Ok(()) };
-        let put = |(key, value, ttl_ms)| Operation {
-            action: Action::Put.into(),
-            key,
-            value,
-            ttl_ms,
-            ..Operation::default()
-        };
-        let transaction = Transaction { then: puts.into_iter().map(put).collect(), ..Transaction::default() };
-        let step = Step { kind: Some(Kind::Execute(transaction)), ..Step::default() };
-        self.write_batch(first, mutation::Operation::Step(Box::new(step))).await
-    }
-
     /// Executes `batch` in the shard of its `first` key.
     async fn write_batch(&self, first: Bytes, batch: mutation::Operation) -> Outcome<()> {
         let deadline = self.context.deadline();
@@ -60,5 +36,32 @@ impl Client {
             },
             other => unexpected(&other),
         })
+    }
+}
+
+/// The writes of a bulk load.
+#[ext(BatchExt)]
+impl Client {
+    /// Writes `pairs` atomically, with one log entry. In a sharded store, all keys must belong to one shard. The puts are not
+    /// recorded in the history.
+    pub async fn put_batch(&self, pairs: impl IntoIterator<Item = (Bytes, Bytes)>) -> Outcome<()> {
+        let puts: Vec<Put> = pairs.into_iter().map(|(key, value)| Put { key, value }).collect();
+        let Some(first) = puts.first().map(|put| put.key.clone()) else { return Outcome::Ok(()) };
+        self.write_batch(first, mutation::Operation::PutBatch(PutBatch { puts })).await
+    }
+
+    /// Like [`Self::put_batch`], as a transaction. Each put has a time to live in milliseconds, or 0.
+    pub async fn put_expiring(&self, puts: Vec<(Bytes, Bytes, u64)>) -> Outcome<()> {
+        let Some(first) = puts.first().map(|(key, ..)| key.clone()) else { return Outcome::Ok(()) };
+        let put = |(key, value, ttl_ms)| Operation {
+            action: Action::Put.into(),
+            key,
+            value,
+            ttl_ms,
+            ..Operation::default()
+        };
+        let transaction = Transaction { then: puts.into_iter().map(put).collect(), ..Transaction::default() };
+        let step = Step { kind: Some(Kind::Execute(transaction)), ..Step::default() };
+        self.write_batch(first, mutation::Operation::Step(Box::new(step))).await
     }
 }

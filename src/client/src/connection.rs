@@ -35,6 +35,7 @@ use eraft_base::errors::for_display;
 use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::NodeId;
+use eraft_env::LinkExt as _;
 #[cfg(not(madsim))]
 use eraft_env::direct::{self, Opened, Session};
 use eraft_env::frames::{Joiner, Splitter};

@@ -3,6 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use easy_ext::ext;
+
 use super::{Client, Outcome, Refused, Target, unexpected};
 use crate::session::{Request, Router};
 use eraft_base::types::{ConfigNum, GroupId, NodeId};
@@ -57,77 +59,11 @@ impl Client {
         self.ask(Which::After(after), pb::Query { stale: true, wait_ms, ..pb::Query::default() }).await
     }
 
-    /// Fetches the config after `after` on behalf of `group`, which has adopted config `after`. Long-polls like
-    /// [`Client::await_config`] if `waits` is set, and otherwise queries like [`Client::query`]. Also returns the
-    /// controllers' record of the group's history.
-    #[doc(hidden)]
-    pub async fn next_config(
-        &self,
-        after: ConfigNum,
-        (group, sender): (GroupId, Identities),
-        waits: bool,
-    ) -> Outcome<(Found, Past)> {
-        let wait_ms = if waits { self.context.options.attempt_ms / 2 } else { 0 };
-        let (which, sender) = (Some(Asked::After(after.0)), Some(sender));
-        let query =
-            pb::Query { which, stale: waits, wait_ms, group: group.0, sender, ..pb::Query::default() };
-        self.send_to_ctrlers(request::Operation::Query(query)).await.and_then(|done| {
-            let past = match &done.result {
-                Some(done::Result::Query(answer)) if answer.lost != 0 => Past::Lost(ConfigNum(answer.lost)),
-                Some(done::Result::Query(answer)) if answer.left != 0 => Past::Left(ConfigNum(answer.left)),
-                _ => Past::Clear,
-            };
-            found(done).and_then(|found| Outcome::Ok((found, past)))
-        })
-    }
-
     /// Reports that `group` has adopted all configs up to `reached`, and whether it still holds shard data; see
     /// [`eraft_machine::ctrler`].
     pub async fn report(&self, group: GroupId, reached: ConfigNum, holds: bool) -> Outcome<()> {
         self.send_report(pb::Report { group: group.0, reached: reached.0, holds, ..pb::Report::default() })
             .await
-    }
-
-    /// Asks the controllers to record `sender` as the identity of `group`, of which `node` is a member.
-    #[doc(hidden)]
-    pub async fn claim(
-        &self,
-        group: GroupId,
-        node: NodeId,
-        sender: Identities,
-        claim: pb::Claim,
-    ) -> Outcome<()> {
-        let (sender, claim) = (Some(sender), claim.into());
-        let (group, node) = (group.0, node.0);
-        self.send_report(pb::Report { group, holds: true, sender, claim, node, ..pb::Report::default() })
-            .await
-    }
-
-    /// Queries the recorded identities of `groups` linearizably, for a group with the identities `sender`. Also returns
-    /// the number of the latest config.
-    #[doc(hidden)]
-    pub async fn registry(
-        &self,
-        sender: Identities,
-        groups: &[GroupId],
-    ) -> Result<(pb::Registry, ConfigNum), String> {
-        let mut pairs = groups.chunks(2);
-        let (mut registry, latest) =
-            self.registry_of_pair(sender, pairs.next().unwrap_or_default(), false).await?;
-        for pair in pairs {
-            registry.groups.append(&mut self.registry_of_pair(sender, pair, false).await?.0.groups);
-        }
-        Ok((registry, latest))
-    }
-
-    /// Like [`Client::registry`] for one `group`, and also asks for the handovers that have ended.
-    #[doc(hidden)]
-    pub async fn registry_with_handovers(
-        &self,
-        sender: Identities,
-        group: GroupId,
-    ) -> Result<(pb::Registry, ConfigNum), String> {
-        self.registry_of_pair(sender, &[group], true).await
     }
 
     /// Sends one query of [`Client::registry`], for at most two groups.
@@ -168,39 +104,11 @@ impl Client {
         }
     }
 
-    /// As [`Client::query`], for a group with the identities `sender`.
-    #[doc(hidden)]
-    pub async fn query_as(&self, sender: Identities, which: Which) -> Outcome<Found> {
-        self.ask(which, pb::Query { sender: Some(sender), ..pb::Query::default() }).await
-    }
-
-    /// Sends a group's report or claim.
-    #[doc(hidden)]
-    pub async fn send_report(&self, mut report: pb::Report) -> Outcome<()> {
-        // A group with old data records its version only once all members have run this release. It must not count as an old group.
-        let sender = report.sender.get_or_insert_default();
-        sender.log_version = sender.log_version.max(eraft_machine::ctrler::LOG_VERSION_REPORTS);
-        self.tell(request::Operation::Report(report)).await
-    }
-
-    /// Reports the addresses of a group's voters.
-    #[doc(hidden)]
-    pub async fn advertise(&self, advertise: pb::Advertise) -> Outcome<()> {
-        self.tell(request::Operation::Advertise(advertise)).await
-    }
-
     async fn tell(&self, operation: request::Operation) -> Outcome<()> {
         self.send_to_ctrlers(operation).await.and_then(|done| match done.result {
             Some(done::Result::Reported(_)) => Outcome::Ok(()),
             other => unexpected(&other),
         })
-    }
-
-    /// Returns the config that a node of a shard group has adopted. Neither the controllers nor a leader have to be available.
-    #[doc(hidden)] // shared with the operations crate
-    pub async fn adopted_config(&self) -> Option<Config> {
-        let query = pb::Query { stale: true, ..pb::Query::default() };
-        self.ask(Which::Latest, query).await.into_result().ok()?.config
     }
 
     pub(crate) async fn ask(&self, which: Which, query: pb::Query) -> Outcome<Found> {
@@ -244,6 +152,96 @@ impl Client {
                 Outcome::Refused(Refused::rejected(detail))
             }
         }
+    }
+}
+
+/// The requests that shard groups and operators' tools send about configs and identities.
+#[ext(ControllerExt)]
+impl Client {
+    /// Fetches the config after `after` on behalf of `group`, which has adopted config `after`. Long-polls like
+    /// [`Client::await_config`] if `waits` is set, and otherwise queries like [`Client::query`]. Also returns the
+    /// controllers' record of the group's history.
+    pub async fn next_config(
+        &self,
+        after: ConfigNum,
+        (group, sender): (GroupId, Identities),
+        waits: bool,
+    ) -> Outcome<(Found, Past)> {
+        let wait_ms = if waits { self.context.options.attempt_ms / 2 } else { 0 };
+        let (which, sender) = (Some(Asked::After(after.0)), Some(sender));
+        let query =
+            pb::Query { which, stale: waits, wait_ms, group: group.0, sender, ..pb::Query::default() };
+        self.send_to_ctrlers(request::Operation::Query(query)).await.and_then(|done| {
+            let past = match &done.result {
+                Some(done::Result::Query(answer)) if answer.lost != 0 => Past::Lost(ConfigNum(answer.lost)),
+                Some(done::Result::Query(answer)) if answer.left != 0 => Past::Left(ConfigNum(answer.left)),
+                _ => Past::Clear,
+            };
+            found(done).and_then(|found| Outcome::Ok((found, past)))
+        })
+    }
+
+    /// Asks the controllers to record `sender` as the identity of `group`, of which `node` is a member.
+    pub async fn claim(
+        &self,
+        group: GroupId,
+        node: NodeId,
+        sender: Identities,
+        claim: pb::Claim,
+    ) -> Outcome<()> {
+        let (sender, claim) = (Some(sender), claim.into());
+        let (group, node) = (group.0, node.0);
+        self.send_report(pb::Report { group, holds: true, sender, claim, node, ..pb::Report::default() })
+            .await
+    }
+
+    /// Queries the recorded identities of `groups` linearizably, for a group with the identities `sender`. Also returns
+    /// the number of the latest config.
+    pub async fn registry(
+        &self,
+        sender: Identities,
+        groups: &[GroupId],
+    ) -> Result<(pb::Registry, ConfigNum), String> {
+        let mut pairs = groups.chunks(2);
+        let (mut registry, latest) =
+            self.registry_of_pair(sender, pairs.next().unwrap_or_default(), false).await?;
+        for pair in pairs {
+            registry.groups.append(&mut self.registry_of_pair(sender, pair, false).await?.0.groups);
+        }
+        Ok((registry, latest))
+    }
+
+    /// Like [`Client::registry`] for one `group`, and also asks for the handovers that have ended.
+    pub async fn registry_with_handovers(
+        &self,
+        sender: Identities,
+        group: GroupId,
+    ) -> Result<(pb::Registry, ConfigNum), String> {
+        self.registry_of_pair(sender, &[group], true).await
+    }
+
+    /// As [`Client::query`], for a group with the identities `sender`.
+    pub async fn query_as(&self, sender: Identities, which: Which) -> Outcome<Found> {
+        self.ask(which, pb::Query { sender: Some(sender), ..pb::Query::default() }).await
+    }
+
+    /// Sends a group's report or claim.
+    pub async fn send_report(&self, mut report: pb::Report) -> Outcome<()> {
+        // A group with old data records its version only once all members have run this release. It must not count as an old group.
+        let sender = report.sender.get_or_insert_default();
+        sender.log_version = sender.log_version.max(eraft_machine::ctrler::LOG_VERSION_REPORTS);
+        self.tell(request::Operation::Report(report)).await
+    }
+
+    /// Reports the addresses of a group's voters.
+    pub async fn advertise(&self, advertise: pb::Advertise) -> Outcome<()> {
+        self.tell(request::Operation::Advertise(advertise)).await
+    }
+
+    /// Returns the config that a node of a shard group has adopted. Neither the controllers nor a leader have to be available.
+    pub async fn adopted_config(&self) -> Option<Config> {
+        let query = pb::Query { stale: true, ..pb::Query::default() };
+        self.ask(Which::Latest, query).await.into_result().ok()?.config
     }
 }
 

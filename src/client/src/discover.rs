@@ -11,6 +11,7 @@ use crate::error::Error;
 use crate::{Addresses, Endpoints, Env, ErrorCode};
 use eraft_base::addresses::ADDRESSES_MAX;
 use eraft_base::errors::for_display;
+use eraft_env::LinkExt as _;
 use eraft_env::names::{one_dialable, written};
 use eraft_proto::admin::admin_client::AdminClient;
 use eraft_proto::admin::{self, StatusRequest};

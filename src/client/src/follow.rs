@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use easy_ext::ext;
 use futures_util::future::join_all;
 use tokio::task::JoinHandle;
 
@@ -50,7 +51,7 @@ impl Drop for Follower {
 }
 
 /// The methods for the clients that a node uses for its own work.
-#[doc(hidden)]
+#[ext(FollowExt)]
 impl Client {
     /// Sets the ID of the node's cluster, which is 0 until its group has registered. The client no longer pins the first cluster
     /// that answers, because a node that has once reached a wrong address could never recover from that.

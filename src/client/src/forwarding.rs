@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use easy_ext::ext;
+
 use super::{Client, ClientOptions, Role};
 use crate::context::Context;
 use crate::host::Host;
@@ -18,10 +20,11 @@ use eraft_proto::kv::{done, reply, request};
 /// How long a request waits for the host's group to join. It covers a join in progress, and soon frees the caller to try another node.
 const JOIN_WAIT: Duration = Duration::from_secs(2);
 
+/// The constructor for nodes and gateways.
+#[ext(ForwardingExt)]
 impl Client {
     /// Creates a client that forwards requests for callers that its owner has authorized. `options.nodes` are the controllers
     /// if `is_sharded`, and otherwise the members of the only group. With TLS, `env` must have a node certificate.
-    #[doc(hidden)]
     pub fn forwarding(
         options: ClientOptions,
         env: Env,

@@ -47,6 +47,10 @@
 //!     Ok(Client::sharded(ClientOptions::new(named_members(&ctrlers, &env.link)), env, None))
 //! }
 //! ```
+#![allow(
+    async_fn_in_trait,
+    reason = "each extension trait has one implementation, so callers see whether its futures are `Send`"
+)]
 
 mod application;
 mod batch;
@@ -66,6 +70,7 @@ mod forwarding;
 mod group;
 pub mod history;
 mod host;
+pub mod internal;
 mod lost_configs;
 mod members;
 mod patience;
@@ -213,8 +218,8 @@ impl<T> Outcome<T> {
         }
     }
 
-    /// Converts the outcome to a `Result`, for callers that retry both refused and unknown outcomes.
-    #[doc(hidden)]
+    /// Converts the outcome to a `Result`, for callers that treat refused and unknown outcomes alike. The error does not tell whether
+    /// a write may have taken effect.
     pub fn into_result(self) -> Result<T, String> {
         match self {
             Outcome::Ok(value) => Ok(value),

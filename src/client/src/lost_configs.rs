@@ -2,8 +2,10 @@
 //!
 //! A group that has adopted the lost config would never adopt the new one, so a shard could get two owners or none.
 
+use easy_ext::ext;
 use futures_util::future::join_all;
 
+use crate::internal::*;
 use crate::{Addresses, Client, ClientOptions, Found, Outcome, Refused, Which, named_members};
 use eraft_base::types::{ConfigNum, GroupId};
 use eraft_machine::ctrler::{Change, Config, Placement, parse_change};
@@ -17,31 +19,6 @@ const GROUP_DEADLINE_MS: u64 = 1_000;
 const REQUIRED_DEADLINE_MS: u64 = 8_000;
 
 impl Client {
-    /// As [`Client::change`]. If a group has a config that the controllers lack, only a repetition of the lost changes is allowed.
-    ///
-    /// Recovered controllers also need an answer from every group, unless the operator `ignores_silence`.
-    #[doc(hidden)]
-    pub async fn change_after_asking_groups(
-        &self,
-        change: pb::change::Change,
-        ignores_silence: bool,
-    ) -> Outcome<ConfigNum> {
-        let latest = match self.query(Which::Latest).await {
-            Outcome::Refused(refused) if refused.unavailable => return Outcome::Refused(refused),
-            other => other.into_result().ok().and_then(|found| found.config),
-        };
-        if let Some(latest) = latest
-            && let Some(next) = self.preview(&latest, &change).await
-        {
-            // An update may be the repair of the silent group.
-            let ignores_silence = ignores_silence || matches!(change, pb::change::Change::Update(_));
-            if let Err(refused) = self.check_number_is_free(&latest, &next, ignores_silence).await {
-                return Outcome::Refused(refused);
-            }
-        }
-        self.change(change).await
-    }
-
     /// Returns an error if a group has, or may have, adopted a config after `latest` that contradicts `next`.
     async fn check_number_is_free(
         &self,
@@ -121,6 +98,34 @@ impl Client {
         // Any member's config is committed, so the group needs no leader.
         let query = pb::Query { sender: Some(sender), stale: true, ..pb::Query::default() };
         Client::new(options, surroundings.clone(), None).ask(Which::Latest, query).await.into_result().ok()
+    }
+}
+
+/// The config change of an operator.
+#[ext(LostConfigsExt)]
+impl Client {
+    /// As [`Client::change`]. If a group has a config that the controllers lack, only a repetition of the lost changes is allowed.
+    ///
+    /// Recovered controllers also need an answer from every group, unless the operator `ignores_silence`.
+    pub async fn change_after_asking_groups(
+        &self,
+        change: pb::change::Change,
+        ignores_silence: bool,
+    ) -> Outcome<ConfigNum> {
+        let latest = match self.query(Which::Latest).await {
+            Outcome::Refused(refused) if refused.unavailable => return Outcome::Refused(refused),
+            other => other.into_result().ok().and_then(|found| found.config),
+        };
+        if let Some(latest) = latest
+            && let Some(next) = self.preview(&latest, &change).await
+        {
+            // An update may be the repair of the silent group.
+            let ignores_silence = ignores_silence || matches!(change, pb::change::Change::Update(_));
+            if let Err(refused) = self.check_number_is_free(&latest, &next, ignores_silence).await {
+                return Outcome::Refused(refused);
+            }
+        }
+        self.change(change).await
     }
 }
 

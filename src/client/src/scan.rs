@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use easy_ext::ext;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use prost::Message as _;
@@ -159,10 +160,13 @@ impl Client {
             Target::Shards(shards) => page(&**shards, part, &query, deadline).await,
         }
     }
+}
 
-    /// Like [`Self::scan_part`], with each key's lease and time to live. It does not make the shard keep versions. Also returns
+/// The reads of an export.
+#[ext(ExportExt)]
+impl Client {
+    /// Like [`Client::scan_part`], with each key's lease and time to live. It does not make the shard keep versions. Also returns
     /// whether more keys may follow.
-    #[doc(hidden)]
     pub async fn export_part(
         &self,
         part: Option<ShardId>,
@@ -175,7 +179,6 @@ impl Client {
     }
 
     /// Like [`Self::export_part`], in the key order of the whole store.
-    #[doc(hidden)]
     pub async fn export_page(
         &self,
         prefix: Bytes,

@@ -1,5 +1,7 @@
 //! Shard migration requests between the groups of a sharded store.
 
+use easy_ext::ext;
+
 use super::{Client, Outcome, unexpected};
 use crate::session::{Request, Router};
 use eraft_base::types::ShardId;
@@ -22,10 +24,17 @@ pub struct Handover {
 }
 
 impl Client {
+    async fn ask_source(&self, operation: request::Operation) -> Outcome<Done> {
+        self.one_group().0.send(&Request::new(operation), self.context.deadline()).await
+    }
+}
+
+/// The requests of a shard's new owner to its source.
+#[ext(TransferExt)]
+impl Client {
     /// Pulls the next chunk of `shard` from any member of this group, which is the source of `handover`.
     /// A chunk has at most `pairs_max` pairs, unless that is 0. Also returns the number of client requests that the
     /// answering node has served. The new owner can apply the steps of `log_version`.
-    #[doc(hidden)]
     pub async fn pull(
         &self,
         log_version: u32,
@@ -61,7 +70,6 @@ impl Client {
     }
 
     /// Asks this group to record that the new owner has committed all data of `shard`.
-    #[doc(hidden)]
     pub async fn confirm(&self, shard: ShardId, handover: Handover) -> Outcome<()> {
         let Handover { source, by, sender, expected } = handover;
         let (source, by, sender) = (Some(source.into()), Some(by.into()), Some(sender));
@@ -70,9 +78,5 @@ impl Client {
             Some(done::Result::Confirmed(_)) => Outcome::Ok(()),
             other => unexpected(&other),
         })
-    }
-
-    async fn ask_source(&self, operation: request::Operation) -> Outcome<Done> {
-        self.one_group().0.send(&Request::new(operation), self.context.deadline()).await
     }
 }

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use easy_ext::ext;
 use tonic::transport::{Channel, Endpoint};
 
 use super::BoxFuture;
@@ -33,10 +34,11 @@ impl From<Unopened> for String {
     }
 }
 
+/// The connections that a link opens. These methods are not part of the stable API.
+#[ext(LinkExt)]
 impl Link {
     /// Opens a gRPC channel. If `address` stands for a name, all addresses of that name are tried. The future is boxed
     /// because the compiler cannot otherwise prove that it is `Send`.
-    #[doc(hidden)]
     pub fn dial(&self, address: SocketAddr) -> BoxFuture<Result<Channel, Unopened>> {
         #[cfg(not(madsim))]
         if self.secure().is_some() || name_of(address).is_some() {
@@ -51,14 +53,12 @@ impl Link {
 
     /// Whether the host at `address` actively refuses a TCP connection, as it does if no process listens on the port.
     /// Nothing is sent, so the result does not depend on TLS or on the peer's version. The caller must set a timeout.
-    #[doc(hidden)]
     #[cfg(not(madsim))]
     pub fn is_refused(&self, _: Route, address: SocketAddr) -> BoxFuture<bool> {
         Box::pin(real::is_refused(address))
     }
 
     /// Whether the receiver of `route` actively refuses a connection. The caller must set a timeout.
-    #[doc(hidden)]
     #[cfg(madsim)]
     pub fn is_refused(&self, route: Route, _: SocketAddr) -> BoxFuture<bool> {
         self.0.is_refused(route)

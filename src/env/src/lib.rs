@@ -35,6 +35,7 @@ pub mod wire;
 use std::future::Future;
 use std::pin::Pin;
 
+pub use dial::LinkExt;
 pub use streams::{channel_frames, incoming, outgoing};
 
 use buggify::Buggify;

@@ -23,6 +23,7 @@ use eraft_node::observe::Both;
 use eraft_node::process::room::Reserve;
 use eraft_node::process::tls::{self, Files, NodeCredentials, Refused};
 use eraft_node::process::{self, NodeBuilder, NodeParts, RunError, RunningNode};
+use eraft_node::process::{LocateExt as _, NodeBuilderExt as _};
 use eraft_node::replica::Service;
 use eraft_node::service::{ClientPorts, CustomService, HostCheck, authority_filter};
 use eraft_proto::admin::Status;

@@ -75,15 +75,21 @@ pub struct PageLimit {
 }
 
 impl PageLimit {
-    /// Returns this limit, with fewer pairs if a simulation has lowered `limit`.
-    #[doc(hidden)]
-    pub fn lowered(self, limit: Limit) -> Self {
-        Self { pairs_max: limit.of(self.pairs_max), ..self }
-    }
-
     /// Whether another pair fits into a page that already holds `pairs` pairs and `bytes` bytes.
     pub fn has_room(&self, pairs: usize, bytes: usize) -> bool {
         pairs < self.pairs_max && (pairs == 0 || bytes < self.bytes_max)
+    }
+}
+
+/// Lets a simulation shrink a [`PageLimit`]. This trait is not part of the stable API.
+pub trait PageLimitExt {
+    /// Returns this limit, with fewer pairs if a simulation has lowered `limit`.
+    fn lowered(self, limit: Limit) -> Self;
+}
+
+impl PageLimitExt for PageLimit {
+    fn lowered(self, limit: Limit) -> Self {
+        Self { pairs_max: limit.of(self.pairs_max), ..self }
     }
 }
 
@@ -108,7 +114,6 @@ pub trait View {
     fn page(&self, range: &KeyRange, limit: PageLimit) -> Result<Vec<Pair>, ViewError>;
 
     /// Passes all pairs of `range` to `visit`, in no particular order. Some views do that without copying them.
-    #[doc(hidden)]
     fn visit_unordered(&self, range: &KeyRange, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         const PAGE: PageLimit = PageLimit { pairs_max: 512, bytes_max: 256 << 10 };
         let mut rest = range.clone();

@@ -5,9 +5,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use easy_ext::ext;
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{GroupId, NodeId};
 use eraft_client::history::Recorder;
+use eraft_client::internal::*;
 use eraft_client::{Client, ClientOptions, Endpoints, Found, Which};
 use eraft_env::trace::TraceId;
 use eraft_env::{BoxFuture, Env};
@@ -15,6 +17,7 @@ use futures_util::future::try_join_all;
 
 use crate::Cluster;
 use crate::error::{Error, outcome};
+use crate::foreign::check_listed;
 
 /// The name of a cluster whose nodes were started without one.
 pub const DEFAULT_CLUSTER_ID: &str = "eraft";
@@ -40,8 +43,7 @@ pub struct Connection {
     cluster_uid: u64,
     /// The nodes that were asked for `nodes`.
     endpoints: Option<Endpoints>,
-    #[doc(hidden)] // for the simulator
-    pub mutants: Mutants,
+    pub(crate) mutants: Mutants,
     pub(crate) before_action: BeforeAction,
     /// Groups that have left and hold nothing. Their machines may be off, so a status does not wait for them.
     pub(crate) released: BTreeSet<GroupId>,
@@ -82,12 +84,6 @@ impl Connection {
         Self { is_sharded: true, ..Self::group(ctrlers, surroundings) }
     }
 
-    /// Makes operations await `hook` between their checks and their actions.
-    #[doc(hidden)] // for the simulator
-    pub fn before_action(self, hook: impl Fn() -> BoxFuture<()> + Send + Sync + 'static) -> Self {
-        Self { before_action: BeforeAction(Some(Arc::new(hook))), ..self }
-    }
-
     /// Creates a key-value client for the cluster. If there is a `recorder`, the client records its history.
     pub fn client(&self, recorder: Option<Arc<Recorder>>) -> Client {
         let around = self.surroundings.clone();
@@ -98,12 +94,6 @@ impl Connection {
             false => Client::new(self.options(), around, recorder),
         };
         self.pin(client.traced(trace))
-    }
-
-    /// Makes the clients of this connection reject the nodes of any cluster but the one with this ID, unless it is 0.
-    #[doc(hidden)] // for the command line
-    pub fn of_cluster(self, cluster_uid: u64, endpoints: Endpoints) -> Self {
-        Self { cluster_uid, endpoints: Some(endpoints), ..self }
     }
 
     fn pin(&self, client: Client) -> Client {
@@ -117,11 +107,10 @@ impl Connection {
     }
 
     /// Returns the Raft groups of the cluster: the controllers followed by the joined groups, or the only group.
-    #[doc(hidden)]
     pub async fn groups(&self) -> Result<Vec<Cluster>, Error> {
         let groups = self.listed_groups().await?;
         let joined = groups.iter().skip(1);
-        try_join_all(joined.map(|group| self.check_listed(group.nodes().into_values().collect()))).await?;
+        try_join_all(joined.map(|group| check_listed(self, group.nodes().into_values().collect()))).await?;
         Ok(groups)
     }
 
@@ -132,12 +121,6 @@ impl Connection {
         let Found { config, .. } = outcome("finding the groups", found, "check `eraft query`")?;
         let groups = config.into_iter().flat_map(|config| config.groups.into_values().map(Cluster::from));
         Ok(std::iter::once(self.nodes.clone()).chain(groups).collect())
-    }
-
-    /// Creates a client of the controllers, if the cluster is sharded.
-    #[doc(hidden)]
-    pub fn ctrlers(&self) -> Option<Client> {
-        self.is_sharded.then(|| self.pin(Client::new(self.options(), self.surroundings.clone(), None)))
     }
 
     /// Creates a client of the endpoints that are not among `nodes`, if there are any. Its requests take at most `timeout`.
@@ -165,6 +148,30 @@ impl Connection {
     /// The cluster name for requests, in which an empty string matches any cluster.
     pub(crate) fn expected_name(&self) -> String {
         self.cluster_id.clone().unwrap_or_default()
+    }
+}
+
+/// The methods for the command line and the simulator. They are not part of the stable API.
+#[ext(ConnectionExt)]
+impl Connection {
+    /// Activates `mutants` in the operations.
+    pub fn set_mutants(&mut self, mutants: Mutants) {
+        self.mutants = mutants;
+    }
+
+    /// Makes operations await `hook` between their checks and their actions.
+    pub fn before_action(self, hook: impl Fn() -> BoxFuture<()> + Send + Sync + 'static) -> Self {
+        Self { before_action: BeforeAction(Some(Arc::new(hook))), ..self }
+    }
+
+    /// Makes the clients of this connection reject the nodes of any cluster but the one with this ID, unless it is 0.
+    pub fn of_cluster(self, cluster_uid: u64, endpoints: Endpoints) -> Self {
+        Self { cluster_uid, endpoints: Some(endpoints), ..self }
+    }
+
+    /// Creates a client of the controllers, if the cluster is sharded.
+    pub fn ctrlers(&self) -> Option<Client> {
+        self.is_sharded.then(|| self.pin(Client::new(self.options(), self.surroundings.clone(), None)))
     }
 }
 

@@ -122,23 +122,20 @@ impl OwnControllers {
     }
 }
 
-impl Connection {
-    /// Fails if the `nodes` that the config lists for a shard group belong to another cluster. If they or the controllers do not
-    /// answer, the operation finds that out and reports it.
-    #[doc(hidden)] // shared with the command line
-    pub async fn check_listed(&self, nodes: Vec<SocketAddr>) -> Result<(), Error> {
-        let listed = self.addresses();
-        let answers = join(self.first_answer(&listed), self.first_answer(&nodes)).await;
-        let (Some((_, controller)), Some((address, status))) = answers else { return Ok(()) };
-        let Some(own) = OwnControllers::new(&listed, [&controller]) else { return Ok(()) };
-        match own.objection(&status, self).await {
-            Some(objection) => {
-                Err(Error::new(ErrorKind::Refused, format!("{}: {objection}", written(address))))
-            }
-            None => Ok(()),
-        }
+/// Fails if the `nodes` that the config lists for a shard group belong to another cluster. If they or the controllers do not
+/// answer, the operation finds that out and reports it.
+pub async fn check_listed(connection: &Connection, nodes: Vec<SocketAddr>) -> Result<(), Error> {
+    let listed = connection.addresses();
+    let answers = join(connection.first_answer(&listed), connection.first_answer(&nodes)).await;
+    let (Some((_, controller)), Some((address, status))) = answers else { return Ok(()) };
+    let Some(own) = OwnControllers::new(&listed, [&controller]) else { return Ok(()) };
+    match own.objection(&status, connection).await {
+        Some(objection) => Err(Error::new(ErrorKind::Refused, format!("{}: {objection}", written(address)))),
+        None => Ok(()),
     }
+}
 
+impl Connection {
     async fn first_answer(&self, nodes: &[SocketAddr]) -> Option<(SocketAddr, Status)> {
         let within = ANSWER_MAX.min(self.timeout);
         let ask = |&node| async move { Some((node, ask(node, within, &self.surroundings).await.ok()?)) };

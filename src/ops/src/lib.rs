@@ -44,7 +44,7 @@ pub mod upgrade;
 
 pub use cluster::Cluster;
 pub use connection::Connection;
-pub use connection::{DEFAULT_CLUSTER_ID, client_options};
+pub use connection::{ConnectionExt, DEFAULT_CLUSTER_ID, client_options};
 pub use error::advice_if_unavailable;
 pub use error::outcome;
 pub use error::{Error, ErrorKind};

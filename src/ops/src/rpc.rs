@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use eraft_base::errors::for_display;
+use eraft_env::LinkExt as _;
 use eraft_env::names::written;
 use eraft_env::{BoxFuture, Env};
 use eraft_proto::admin::admin_client::AdminClient;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use eraft_client::{self as client, Store};
+use eraft_env::LinkExt as _;
 use eraft_env::caller::Role;
 use eraft_env::link::Link;
 use eraft_env::names::one_dialable;

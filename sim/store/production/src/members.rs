@@ -9,7 +9,7 @@ use eraft_base::mutants::Mutants;
 use eraft_env::caller::Role;
 use eraft_machine::kv::KvMachine;
 use eraft_node::process::tls::Files;
-use eraft_node::process::{NodeBuilder, RunningNode};
+use eraft_node::process::{LocateExt as _, NodeBuilder, RunningNode};
 use eraft_proto::admin::ChangeRequest;
 use eraft_proto::admin::admin_client::AdminClient;
 use eraft_storage::leveldb::{Compression, Sizes};

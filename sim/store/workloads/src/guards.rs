@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eraft_base::types::{GroupId, NodeId};
+use eraft_env::LinkExt as _;
 use eraft_env::caller::{self, Caller, Role};
 use eraft_env::link::Party;
 use eraft_proto::ctrler;

@@ -25,6 +25,7 @@ use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::output::Output;
 use crate::cli::common::target::{Fallback, Target, TargetArgs};
 use eraft_env::Env;
+use eraft_ops::ConnectionExt as _;
 use eraft_ops::inspect::{TransientFilter, Verdict, check};
 use eraft_ops::status::{ClusterStatus, Node, gather};
 

@@ -4,6 +4,7 @@ use crate::cli::common::client::Ctrlers;
 use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::target::Target;
 use eraft_base::types::NodeId;
+use eraft_client::internal::*;
 use eraft_ops::{Cluster, Connection};
 
 /// The controllers of a command that works in rounds.

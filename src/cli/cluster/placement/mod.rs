@@ -24,6 +24,7 @@ use crate::cli::common::output::{Output, note};
 use crate::cli::common::target::Fallback;
 use eraft_base::errors::ErrorCode;
 use eraft_base::types::{ConfigNum, GroupId};
+use eraft_client::internal::*;
 use eraft_client::{Client, Outcome, Which};
 use eraft_ops::space::preview;
 use eraft_proto::ctrler::change::Change;

@@ -19,6 +19,7 @@ use crate::cli::common::output::note;
 use crate::cli::common::target::Fallback;
 use crate::cli::common::values::{argument, duration, shown};
 use crate::cli::keys::items::{failed, ttl};
+use eraft_client::internal::*;
 use eraft_client::store::Lock as Held;
 use eraft_client::{Error, Store};
 use eraft_node::process::panics::exit_now;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use easy_ext::ext;
 use futures_util::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
@@ -12,6 +13,7 @@ use tokio::sync::oneshot;
 
 use super::{CallOptions, Committed, ETag, Error, Item, Store, Transaction};
 use crate::ErrorCode;
+use crate::internal::*;
 use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;
 use eraft_base::types::ShardId;
@@ -64,52 +66,6 @@ enum Attempted {
 }
 
 impl Store {
-    /// Executes `transaction` for a caller whose idempotency keys have `scope`.
-    #[doc(hidden)]
-    pub async fn transact_as(
-        &self,
-        scope: Scope<'_>,
-        Transaction { whole, idempotency_key }: Transaction,
-        options: CallOptions,
-    ) -> Result<Committed, Error> {
-        txn::check(&whole).map_err(Error::invalid)?;
-        let idempotency = idempotency_key.map(|key| idempotency(key, scope, &whole)).transpose()?;
-        // Repeating a read is harmless, and a record would store its values.
-        let idempotency = mutate!(self.0.client.context.options.mutants, idempotency.filter(|_| !txn::is_read_only(&whole)),
-            TxnReadIsRecorded => idempotency);
-        let deadline = self.deadline(options);
-        let mut parts = self.split(whole, deadline).await?;
-        let outcome = if parts.len() > 1 {
-            // The task finishes the protocol even if the caller goes away, so that no lock is left behind.
-            let (reply, outcome) = oneshot::channel();
-            let running = self.0.coordinators.clone().try_read_owned();
-            let coordinator = Coordinator { store: self.clone(), parts, idempotency, options, deadline };
-            eraft_env::spawn(async move {
-                let (id, store) = (coordinator.run(reply).await, coordinator.store.clone());
-                drop((running, coordinator));
-                store.clock().sleep(FORGET_DELAY).await;
-                store.forget(|resolved| *resolved == id, store.deadline(CallOptions::default())).await;
-            });
-            outcome
-                .await
-                .map_err(|_| Error::Unknown { message: "the runtime is shutting down".to_owned() })??
-        } else {
-            let Some(Part { shard, transaction, places }) = parts.pop() else {
-                return Ok(Committed { succeeded: true, results: Vec::new() });
-            };
-            let step = pb::Step { stamp: None, idempotency, kind: Some(Kind::Execute(transaction)) };
-            let mut outcome =
-                self.step_once(shard, step, options, deadline).await?.outcome.unwrap_or_default();
-            outcome.results.truncate(places[usize::from(!outcome.succeeded)].len());
-            outcome
-        };
-        check_failure(outcome.failure())?;
-        Ok(Committed {
-            succeeded: outcome.succeeded,
-            results: outcome.results.into_iter().map(Item::of).collect(),
-        })
-    }
-
     /// Splits a transaction by shard, in the order in which the parts are locked.
     async fn split(&self, whole: pb::Transaction, deadline: Moment) -> Result<Vec<Part>, Error> {
         let mut parts: BTreeMap<Option<ShardId>, Part> = BTreeMap::new();
@@ -159,9 +115,57 @@ impl Store {
         join_all(selected.into_iter().map(|(primary, id)| self.step(primary, Kind::Forget(id), deadline)))
             .await;
     }
+}
+
+/// The transactions of a gateway, and their recovery by a leader.
+#[ext(CommitExt)]
+impl Store {
+    /// Executes `transaction` for a caller whose idempotency keys have `scope`.
+    pub async fn transact_as(
+        &self,
+        scope: Scope<'_>,
+        Transaction { whole, idempotency_key }: Transaction,
+        options: CallOptions,
+    ) -> Result<Committed, Error> {
+        txn::check(&whole).map_err(Error::invalid)?;
+        let idempotency = idempotency_key.map(|key| idempotency(key, scope, &whole)).transpose()?;
+        // Repeating a read is harmless, and a record would store its values.
+        let idempotency = mutate!(self.0.client.context.options.mutants, idempotency.filter(|_| !txn::is_read_only(&whole)),
+            TxnReadIsRecorded => idempotency);
+        let deadline = self.deadline(options);
+        let mut parts = self.split(whole, deadline).await?;
+        let outcome = if parts.len() > 1 {
+            // The task finishes the protocol even if the caller goes away, so that no lock is left behind.
+            let (reply, outcome) = oneshot::channel();
+            let running = self.0.coordinators.clone().try_read_owned();
+            let coordinator = Coordinator { store: self.clone(), parts, idempotency, options, deadline };
+            eraft_env::spawn(async move {
+                let (id, store) = (coordinator.run(reply).await, coordinator.store.clone());
+                drop((running, coordinator));
+                store.clock().sleep(FORGET_DELAY).await;
+                store.forget(|resolved| *resolved == id, store.deadline(CallOptions::default())).await;
+            });
+            outcome
+                .await
+                .map_err(|_| Error::Unknown { message: "the runtime is shutting down".to_owned() })??
+        } else {
+            let Some(Part { shard, transaction, places }) = parts.pop() else {
+                return Ok(Committed { succeeded: true, results: Vec::new() });
+            };
+            let step = pb::Step { stamp: None, idempotency, kind: Some(Kind::Execute(transaction)) };
+            let mut outcome =
+                self.step_once(shard, step, options, deadline).await?.outcome.unwrap_or_default();
+            outcome.results.truncate(places[usize::from(!outcome.succeeded)].len());
+            outcome
+        };
+        check_failure(outcome.failure())?;
+        Ok(Committed {
+            succeeded: outcome.succeeded,
+            results: outcome.results.into_iter().map(Item::of).collect(),
+        })
+    }
 
     /// Ends a transaction whose coordinator has left `claim` behind at `shard`.
-    #[doc(hidden)]
     pub async fn recover(&self, shard: Option<ShardId>, claim: pb::Claim) -> Result<(), Error> {
         let (id, primary) = (claim.id.unwrap_or_default(), Some(ShardId(claim.primary)));
         let deadline = self.deadline(CallOptions::default());

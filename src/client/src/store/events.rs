@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use easy_ext::ext;
 use futures_util::future::{Join, Ready, join, ready};
 use futures_util::stream::{self, BoxStream, FuturesUnordered, Stream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -18,6 +19,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use super::polls::{SharedPoll, send};
 use super::{CallOptions, Error, IntoBytes, Store};
 use crate::ErrorCode;
+use crate::internal::*;
 use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;
 use eraft_machine::kv::change_hash;
@@ -202,32 +204,6 @@ impl Store {
         }))
     }
 
-    /// One long poll of a prefix watch, for callers that keep only the cursor. Returns once there are events, or after `wait`.
-    /// Without a cursor, returns the current one.
-    #[doc(hidden)]
-    pub async fn poll_prefix(
-        &self,
-        prefix: Bytes,
-        after: Option<Cursor>,
-        wait: Duration,
-    ) -> Result<Events, Error> {
-        let (clock, is_start) = (self.clock(), after.is_none());
-        let mut watch = Box::pin(Watching::start(self.clone(), prefix, after)).await?;
-        let (start, mut events, mut bytes) = (clock.now(), Vec::new(), 0);
-        while !is_start && bytes < POLLED_BYTES_ENOUGH {
-            let until = start.after(if events.is_empty() { wait.max(GATHER) } else { GATHER });
-            let Some(next) = clock.within(until.since(clock.now()), std::pin::pin!(watch.next())).await
-            else {
-                break;
-            };
-            for event in next? {
-                bytes += size_of::<Event>() + event.key.len() + event.value.as_ref().map_or(0, Bytes::len);
-                events.push(event);
-            }
-        }
-        Ok(Events { events, cursor: watch.cursor })
-    }
-
     /// Checks the cursor from which a watch continues, or returns the current one.
     async fn start_watch(
         &self,
@@ -256,6 +232,35 @@ impl Store {
                 Ok(Cursor { prefix: hash, shards: started.iter().map(position).collect::<Result<_, _>>()? })
             }
         }
+    }
+}
+
+/// The prefix watch of a gateway.
+#[ext(EventsExt)]
+impl Store {
+    /// One long poll of a prefix watch, for callers that keep only the cursor. Returns once there are events, or after `wait`.
+    /// Without a cursor, returns the current one.
+    pub async fn poll_prefix(
+        &self,
+        prefix: Bytes,
+        after: Option<Cursor>,
+        wait: Duration,
+    ) -> Result<Events, Error> {
+        let (clock, is_start) = (self.clock(), after.is_none());
+        let mut watch = Box::pin(Watching::start(self.clone(), prefix, after)).await?;
+        let (start, mut events, mut bytes) = (clock.now(), Vec::new(), 0);
+        while !is_start && bytes < POLLED_BYTES_ENOUGH {
+            let until = start.after(if events.is_empty() { wait.max(GATHER) } else { GATHER });
+            let Some(next) = clock.within(until.since(clock.now()), std::pin::pin!(watch.next())).await
+            else {
+                break;
+            };
+            for event in next? {
+                bytes += size_of::<Event>() + event.key.len() + event.value.as_ref().map_or(0, Bytes::len);
+                events.push(event);
+            }
+        }
+        Ok(Events { events, cursor: watch.cursor })
     }
 }
 

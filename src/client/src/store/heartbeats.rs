@@ -8,6 +8,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::commit::locked;
 use super::{Error, Store, steps};
+use crate::internal::*;
 use eraft_base::mutants::mutate;
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;

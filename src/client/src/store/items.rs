@@ -1,18 +1,21 @@
 //! Reads that return versions, or only keys.
 
 use bytes::Bytes;
+use easy_ext::ext;
 use futures_util::{Stream, TryStreamExt as _};
 use prost::Message as _;
 
 use super::streams::pairs;
 use super::{CallOptions, Error, IntoBytes, Item, Store};
+use crate::internal::*;
 use crate::{ErrorCode, Page};
 use eraft_proto::txn::{self as pb, Form};
 
+/// The wire format of a key's state.
+#[ext(ItemExt)]
 impl Item {
     /// Decodes a value that was read in [`Form::Items`] or [`Form::Versions`].
-    #[doc(hidden)]
-    pub fn decode(value: Bytes) -> Result<Self, Error> {
+    pub fn decode(value: Bytes) -> Result<Item, Error> {
         let item = pb::Item::decode(value).ok().and_then(Self::of);
         item.ok_or_else(|| Error::permanent(ErrorCode::Rejected, "the node sent a malformed key state"))
     }
@@ -27,9 +30,8 @@ impl Store {
     }
 
     /// Returns whether `key` exists, without transferring its value. The read is linearizable.
-    #[doc(hidden)]
-    pub async fn exists(&self, key: Bytes) -> Result<bool, Error> {
-        Ok(self.read_as(Form::Keys, key, false, CallOptions::default()).await?.is_some())
+    pub async fn exists(&self, key: impl IntoBytes) -> Result<bool, Error> {
+        Ok(self.read_as(Form::Keys, key.into_bytes(), false, CallOptions::default()).await?.is_some())
     }
 
     /// Like [`Self::scan`], but returns the state of each key as [`Self::get_item`] does.
@@ -48,14 +50,17 @@ impl Store {
     ) -> impl Stream<Item = Result<Bytes, Error>> + Send + Unpin + 'static {
         pairs(self.clone(), prefix.into_bytes(), Form::Keys).map_ok(|(key, _)| key)
     }
+}
 
-    #[doc(hidden)]
+/// Reads in another form than plain values, with the options of a call.
+#[ext(FormExt)]
+impl Store {
+    /// Like [`Store::get_item`], with `options`.
     pub async fn read_item(&self, key: Bytes, options: CallOptions) -> Result<Option<Item>, Error> {
         self.read_as(Form::Items, key, false, options).await?.map(Item::decode).transpose()
     }
 
-    /// Like [`Self::page`], with values in the given `form`.
-    #[doc(hidden)]
+    /// Like [`Store::page`], with values in the given `form`.
     pub async fn page_as(
         &self,
         form: Form,

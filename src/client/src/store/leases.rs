@@ -6,12 +6,14 @@ use std::num::NonZeroU64;
 use std::str::FromStr;
 use std::time::Duration;
 
+use easy_ext::ext;
 use futures_util::future::join_all;
 
 use super::commit::check_failure;
 use super::transaction::ttl_ms;
 use super::{CallOptions, Error, Store};
 use crate::ErrorCode;
+use crate::internal::*;
 use eraft_base::types::ShardId;
 use eraft_env::park;
 use eraft_env::permissions::Permissions;
@@ -32,7 +34,6 @@ impl LeaseId {
     }
 
     /// The ID as a number.
-    #[doc(hidden)]
     pub fn get(self) -> u64 {
         self.0.get()
     }
@@ -119,8 +120,10 @@ impl Store {
     }
 }
 
-#[doc(hidden)]
+/// The lease operations that the public methods, a gateway and a leader are built on.
+#[ext(LeaseExt)]
 impl Store {
+    /// Like [`Store::grant`], with `options`.
     pub async fn grant_with(&self, ttl: Duration, options: CallOptions) -> Result<LeaseId, Error> {
         self.grant_beside(None, ttl, options).await
     }
@@ -172,6 +175,7 @@ impl Store {
         }
     }
 
+    /// Like [`Store::renew`], with `options`.
     pub async fn renew_with(&self, lease: LeaseId, options: CallOptions) -> Result<Duration, Error> {
         let deadline = self.deadline(options);
         self.renew_in_batch(self.home_of(lease, deadline).await?, lease.get(), deadline).await?.ok_or_else(
@@ -184,6 +188,7 @@ impl Store {
         )
     }
 
+    /// Like [`Store::revoke`], with `options`.
     pub async fn revoke_with(&self, lease: LeaseId, options: CallOptions) -> Result<(), Error> {
         let deadline = self.deadline(options);
         let home = self.home_of(lease, deadline).await?;
@@ -291,7 +296,9 @@ impl Store {
         }
         (missing, is_complete)
     }
+}
 
+impl Store {
     pub(super) async fn home_of(&self, lease: LeaseId, deadline: Moment) -> Result<Option<ShardId>, Error> {
         self.shard_of(&lease.get().to_be_bytes(), deadline).await
     }

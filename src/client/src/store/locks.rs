@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use easy_ext::ext;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use tokio::sync::oneshot;
@@ -12,6 +13,7 @@ use super::commit::check_failure;
 use super::feeds::POLL;
 use super::{CallOptions, Compare, Error, IntoBytes, LeaseId, Op, Store, Transaction, steps};
 use crate::ErrorCode;
+use crate::internal::*;
 use eraft_env::park;
 use eraft_env::timers::Moment;
 use eraft_proto::txn::{self as pb, step::Kind};
@@ -115,30 +117,6 @@ impl Store {
         Ok(lock)
     }
 
-    /// Like [`Self::lock`], but fails if it cannot join the queue. Only then does it start `patience`, and returns `None` when that ends.
-    #[doc(hidden)]
-    pub async fn lock_within(
-        &self,
-        key: &Bytes,
-        value: &Bytes,
-        ttl: Duration,
-        patience: impl Future<Output = ()>,
-    ) -> Result<Option<Lock>, Error> {
-        let mut candidate = None;
-        let lock = match self.lock_unless_unavailable(key, value, ttl, &mut candidate, false).await {
-            Ok(Some(lock)) => lock,
-            // This code also means that the queue is full.
-            Err(error) if error.code() != ErrorCode::KeyLocked => return Err(error),
-            Ok(None) | Err(_) => tokio::select! {
-                biased;
-                lock = self.await_lock(key, value, ttl, &mut candidate) => lock?,
-                () = patience => return Ok(None),
-            },
-        };
-        candidate.into_iter().for_each(Candidate::keep);
-        Ok(Some(lock))
-    }
-
     async fn await_lock(
         &self,
         key: &Bytes,
@@ -216,26 +194,6 @@ impl Store {
         let lock = lock.unless_lost()?;
         candidate.keep();
         Ok(Some(lock))
-    }
-
-    /// Adds `lease` to the queue of `key`, and waits up to `wait` for the fencing token. Safe to repeat.
-    #[doc(hidden)]
-    pub async fn acquire(
-        &self,
-        key: &Bytes,
-        value: &Bytes,
-        lease: LeaseId,
-        wait: Duration,
-    ) -> Result<Option<u64>, Error> {
-        let deadline = self.deadline(CallOptions::default());
-        if self.shard_of(key, deadline).await? != self.home_of(lease, deadline).await? {
-            let message = format!(
-                "lease {lease} cannot hold this lock, because it is in another shard than the key; grant the lease with \
-                 POST /v1/leases?ttl=10s&key=KEY, or with Locks.GrantForLock in gRPC"
-            );
-            return Err(Error::permanent(ErrorCode::InvalidRequest, message));
-        }
-        self.await_token(key, value, lease, wait).await
     }
 
     async fn await_token(
@@ -334,6 +292,52 @@ impl Store {
                 );
             }
         }
+    }
+}
+
+/// The locks of the command line and of a gateway.
+#[ext(LockExt)]
+impl Store {
+    /// Like [`Store::lock`], but fails if it cannot join the queue. Only then does it start `patience`, and returns `None` when that ends.
+    pub async fn lock_within(
+        &self,
+        key: &Bytes,
+        value: &Bytes,
+        ttl: Duration,
+        patience: impl Future<Output = ()>,
+    ) -> Result<Option<Lock>, Error> {
+        let mut candidate = None;
+        let lock = match self.lock_unless_unavailable(key, value, ttl, &mut candidate, false).await {
+            Ok(Some(lock)) => lock,
+            // This code also means that the queue is full.
+            Err(error) if error.code() != ErrorCode::KeyLocked => return Err(error),
+            Ok(None) | Err(_) => tokio::select! {
+                biased;
+                lock = self.await_lock(key, value, ttl, &mut candidate) => lock?,
+                () = patience => return Ok(None),
+            },
+        };
+        candidate.into_iter().for_each(Candidate::keep);
+        Ok(Some(lock))
+    }
+
+    /// Adds `lease` to the queue of `key`, and waits up to `wait` for the fencing token. Safe to repeat.
+    pub async fn acquire(
+        &self,
+        key: &Bytes,
+        value: &Bytes,
+        lease: LeaseId,
+        wait: Duration,
+    ) -> Result<Option<u64>, Error> {
+        let deadline = self.deadline(CallOptions::default());
+        if self.shard_of(key, deadline).await? != self.home_of(lease, deadline).await? {
+            let message = format!(
+                "lease {lease} cannot hold this lock, because it is in another shard than the key; grant the lease with \
+                 POST /v1/leases?ttl=10s&key=KEY, or with Locks.GrantForLock in gRPC"
+            );
+            return Err(Error::permanent(ErrorCode::InvalidRequest, message));
+        }
+        self.await_token(key, value, lease, wait).await
     }
 }
 

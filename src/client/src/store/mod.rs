@@ -27,10 +27,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use easy_ext::ext;
 
 pub use crate::context::CallOptions;
 pub use crate::error::Error;
 use crate::group::read_operation;
+use crate::internal::*;
 use crate::session::Session;
 use crate::session::{Request, Router as _};
 use crate::{CLOSE_MS, Client, Outcome, Page, Refused, Target, own, unexpected};
@@ -55,6 +57,19 @@ use sessions::SessionPool;
 pub use streams::{Scan, Watch};
 pub use transaction::{Committed, Compare, Item, Op, Transaction};
 pub use watcher::Watcher;
+
+/// The extension traits of this module, for [`crate::internal`].
+pub(crate) mod internal {
+    pub use super::StoreExt;
+    pub use super::commit::CommitExt;
+    pub use super::events::EventsExt;
+    pub use super::items::{FormExt, ItemExt};
+    pub use super::leases::LeaseExt;
+    pub use super::locks::LockExt;
+    pub use super::prefix_deletion::PrefixDeletionExt;
+    pub use super::steps::StepExt;
+    pub use super::transaction::TransactionExt;
+}
 
 /// A handle on a cluster, sharded or not. Created by `connect` or `Store::builder`.
 ///
@@ -148,45 +163,6 @@ impl Store {
         self.forget(|_| true, deadline).await;
         close_sessions(&self.0.client, &self.0.sessions.all()).await;
     }
-}
-
-/// The operations that the public methods and the nodes' gateway are built on.
-#[doc(hidden)]
-impl Store {
-    pub fn mutants(&self) -> eraft_base::mutants::Mutants {
-        self.0.client.context.options.mutants
-    }
-
-    /// The ID of the cluster, or 0 if it is not known yet.
-    pub fn cluster_id(&self) -> u64 {
-        self.0.client.context.cluster.id()
-    }
-
-    /// If the client runs in a node, returns that node's advertised address, and those of the only group or the controllers.
-    pub fn host_and_members(&self) -> Option<(String, Vec<String>)> {
-        let host = self.0.client.context.cluster.host.as_ref()?;
-        Some((written(host.address()), host.members()))
-    }
-
-    /// The buggify points of the client.
-    pub fn buggify(&self) -> &eraft_env::buggify::Buggify {
-        &self.0.client.context.surroundings.buggify
-    }
-
-    pub fn clock(&self) -> &Clock {
-        self.0.client.context.clock()
-    }
-
-    /// The deadline of an operation that begins now.
-    pub fn deadline(&self, options: CallOptions) -> Moment {
-        let timeout_ms = options.timeout.and_then(|timeout| u64::try_from(timeout.as_millis()).ok());
-        self.0.client.context.deadline_within(timeout_ms.unwrap_or(u64::MAX))
-    }
-
-    /// Reads `key`. A `stale` read is answered by any replica, preferably by the node that the client runs in.
-    pub async fn read(&self, key: Bytes, stale: bool, options: CallOptions) -> Result<Option<Bytes>, Error> {
-        self.read_as(Form::Values, key, stale, options).await
-    }
 
     async fn read_as(
         &self,
@@ -208,6 +184,47 @@ impl Store {
             Some(done::Result::Get(get)) => Outcome::Ok(get.value.map(own)),
             other => unexpected(&other),
         }))
+    }
+}
+
+/// The operations that the public methods and the nodes' gateway are built on.
+#[ext(StoreExt)]
+impl Store {
+    /// The active mutants.
+    pub fn mutants(&self) -> eraft_base::mutants::Mutants {
+        self.0.client.context.options.mutants
+    }
+
+    /// The ID of the cluster, or 0 if it is not known yet.
+    pub fn cluster_id(&self) -> u64 {
+        self.0.client.context.cluster.id()
+    }
+
+    /// If the client runs in a node, returns that node's advertised address, and those of the only group or the controllers.
+    pub fn host_and_members(&self) -> Option<(String, Vec<String>)> {
+        let host = self.0.client.context.cluster.host.as_ref()?;
+        Some((written(host.address()), host.members()))
+    }
+
+    /// The buggify points of the client.
+    pub fn buggify(&self) -> &eraft_env::buggify::Buggify {
+        &self.0.client.context.surroundings.buggify
+    }
+
+    /// The clock of the client.
+    pub fn clock(&self) -> &Clock {
+        self.0.client.context.clock()
+    }
+
+    /// The deadline of an operation that begins now.
+    pub fn deadline(&self, options: CallOptions) -> Moment {
+        let timeout_ms = options.timeout.and_then(|timeout| u64::try_from(timeout.as_millis()).ok());
+        self.0.client.context.deadline_within(timeout_ms.unwrap_or(u64::MAX))
+    }
+
+    /// Reads `key`. A `stale` read is answered by any replica, preferably by the node that the client runs in.
+    pub async fn read(&self, key: Bytes, stale: bool, options: CallOptions) -> Result<Option<Bytes>, Error> {
+        self.read_as(Form::Values, key, stale, options).await
     }
 
     /// Executes a mutation of one key at most once.
@@ -252,6 +269,7 @@ impl Store {
         Error::of_read(self.0.client.probe(self.deadline(options)).await)
     }
 
+    /// Creates a watcher of `key`.
     pub fn watcher(&self, key: Bytes) -> Watcher {
         Watcher::new(self.clone(), key)
     }

@@ -7,10 +7,12 @@
 use std::fmt;
 
 use bytes::Bytes;
+use easy_ext::ext;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
 use super::{CallOptions, Error, IntoBytes, Op, Store, Transaction};
+use crate::internal::*;
 use crate::session::{Request, Router as _};
 use crate::{ErrorCode, Page};
 use eraft_base::limits::Limit;
@@ -255,10 +257,10 @@ impl PrefixDeletion {
 }
 
 /// The methods with which a gateway spreads a deletion over several requests.
-#[doc(hidden)]
+#[ext(PrefixDeletionExt)]
 impl PrefixDeletion {
     /// Continues at the [`Self::cursor`] of an earlier deletion, or starts at the beginning if `cursor` is empty.
-    pub fn resume(self, cursor: &[u8], options: CallOptions) -> Result<Self, Error> {
+    pub fn resume(self, cursor: &[u8], options: CallOptions) -> Result<PrefixDeletion, Error> {
         let position = if cursor.is_empty() { Some(Position::default()) } else { Position::decode(cursor) };
         let has_prefix = |position: &Position| position.after.iter().all(|key| key.starts_with(&self.prefix));
         let position = position.filter(has_prefix).ok_or_else(invalid_position)?;

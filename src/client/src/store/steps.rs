@@ -1,5 +1,7 @@
 //! Sends the commands of `proto/txn.proto` to a shard.
 
+use easy_ext::ext;
+
 use super::{CallOptions, Error, Store};
 use crate::session::{Request, Router as _};
 use crate::{Client, ErrorCode, Outcome, Refused, unexpected};
@@ -8,7 +10,8 @@ use eraft_env::timers::Moment;
 use eraft_proto::kv::{self, done, mutation, mutation_result::Result as Did, request};
 use eraft_proto::txn::{Step, StepResult, step::Kind};
 
-#[doc(hidden)]
+/// The steps of transactions, leases and locks, and the shards that they go to.
+#[ext(StepExt)]
 impl Store {
     /// Returns the shard of `key`, or `None` in an unsharded cluster.
     pub async fn shard_of(&self, key: &[u8], deadline: Moment) -> Result<Option<ShardId>, Error> {
@@ -29,7 +32,9 @@ impl Store {
     ) -> Result<StepResult, Error> {
         send(&self.0.client, shard, kind, deadline).await
     }
+}
 
+impl Store {
     /// Executes a step at most once.
     pub(super) async fn step_once(
         &self,

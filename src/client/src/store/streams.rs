@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::stream::{BoxStream, Stream, StreamExt as _};
 
 use super::{CallOptions, Error, IntoBytes, Store};
+use crate::internal::*;
 use eraft_base::limits::Limit;
 use eraft_proto::txn::Form;
 

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use easy_ext::ext;
 
 use super::{CallOptions, ETag, Error, IntoBytes, LeaseId, Store};
+use crate::internal::*;
 use crate::own;
 use eraft_env::caller::Scope;
 use eraft_proto::txn::{self as pb, Action, compare::Expected};
@@ -117,12 +119,6 @@ impl Transaction {
         Self::default()
     }
 
-    /// The comparisons and both branches.
-    #[doc(hidden)]
-    pub fn whole(&self) -> &pb::Transaction {
-        &self.whole
-    }
-
     /// Adds a comparison.
     pub fn when(mut self, compare: Compare) -> Self {
         self.whole.compares.push(compare.0);
@@ -149,9 +145,17 @@ impl Transaction {
     }
 
     /// The encoded size in bytes.
-    #[doc(hidden)]
     pub fn bytes(&self) -> usize {
         prost::Message::encoded_len(&self.whole)
+    }
+}
+
+/// The wire format of a transaction.
+#[ext(TransactionExt)]
+impl Transaction {
+    /// The comparisons and both branches.
+    pub fn whole(&self) -> &pb::Transaction {
+        &self.whole
     }
 }
 

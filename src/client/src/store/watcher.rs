@@ -9,6 +9,7 @@ use futures_util::Stream;
 use super::feeds::{SILENCE_MAX, Subscription};
 use super::{CallOptions, Error, Store};
 use crate::ErrorCode;
+use crate::internal::*;
 use eraft_env::park;
 use eraft_env::timers::Moment;
 

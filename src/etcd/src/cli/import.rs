@@ -16,6 +16,7 @@ use crate::proto::pb::{auth_client::AuthClient, kv_client::KvClient, lease_clien
 use crate::proto::pb::{watch_client::WatchClient, watch_request::RequestUnion};
 use crate::proto::{KeyValue, pb};
 use crate::snapshot::{Currency, Writer};
+use eraft_env::LinkExt as _;
 use eraft_env::link::Link;
 use eraft_env::names::{await_first_lookup, one_dialable};
 use eraft_node::process::tls::{self, Files, Own};

@@ -7,6 +7,7 @@ use super::{EXTENSION_MAX, Member};
 use crate::proto::internal::leader_client::LeaderClient;
 use crate::proto::internal::{Answer, Proposal, Question, Verdict};
 use eraft_base::types::NodeId;
+use eraft_env::LinkExt as _;
 use eraft_env::names::one_dialable;
 use eraft_env::timers::Moment;
 use eraft_node::replica::Decision;

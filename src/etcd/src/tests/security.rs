@@ -15,6 +15,7 @@ use super::requests::{QUICK, exchange};
 use crate::member::PEER_PREFIX;
 use crate::proto::internal::{Question, leader_client::LeaderClient};
 use crate::proto::pb::{self, kv_client::KvClient};
+use eraft_env::LinkExt as _;
 use eraft_env::caller::Role;
 use eraft_env::link::Link;
 use eraft_node::process::tls::issue::{self, Subject};

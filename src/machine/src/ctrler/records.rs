@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use prost::Message as _;
 
 use super::config::{Config, SHARDS_DEFAULT};
-use crate::view::{Batch, KeyRange, PageLimit, View, ViewError};
+use crate::view::{Batch, KeyRange, PageLimit, PageLimitExt as _, View, ViewError};
 use eraft_base::limits::Limit;
 use eraft_base::types::{ConfigNum, GroupId};
 use eraft_messages::ctrler as pb;

@@ -21,7 +21,7 @@ use crate::ctrler::shard_of;
 use crate::kv::{KvLimits, KvMachine, KvReply, LimitError, USER_PREFIX};
 use crate::session::SessionCommand;
 use crate::txn::{Recovery, floor_at};
-use crate::view::{Batch, KeyRange, PageLimit, View, ViewError, Within, collect};
+use crate::view::{Batch, KeyRange, PageLimit, PageLimitExt as _, View, ViewError, Within, collect};
 use crate::{StateDigest, StateMachine, hash_delta};
 use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};

@@ -20,8 +20,8 @@ pub mod telemetry;
 pub mod tls;
 mod transfer;
 
+pub use builder::{LocateExt, NodeBuilderExt, NodeParts, StartingNode, status_at};
 pub use builder::{NodeBuilder, RunError, RunningNode, StartError};
-pub use builder::{NodeParts, StartingNode, status_at};
 pub use eraft_env::system::surroundings;
 pub use in_memory::serve_in_memory;
 pub use transfer::{Drain, drain_of, lead_while_open, take_leave};

@@ -11,6 +11,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::options::{Options, ms};
+use eraft_env::LinkExt as _;
 use eraft_env::link::{Party, Route};
 use eraft_env::{Env, spawn};
 

@@ -10,7 +10,7 @@ use super::stores::pointer::{StatePointer, Trust};
 use super::stores::state::{State, Summary};
 use eraft_base::limits::Limit;
 use eraft_base::mutants::Mutants;
-use eraft_machine::view::{KeyRange, PageLimit, Pair, View, ViewError};
+use eraft_machine::view::{KeyRange, PageLimit, PageLimitExt as _, Pair, View, ViewError};
 use eraft_machine::{DRIVER_PREFIX, StateMachine};
 use eraft_raft::{HardState, Log, Membership, Payload, Position};
 use eraft_storage::Volume;

@@ -26,6 +26,7 @@ use super::setup::Setup;
 use super::{Service, wire};
 use crate::replica::log_version::LogVersion;
 use eraft_base::types::NodeId;
+use eraft_env::LinkExt as _;
 use eraft_env::buggify::Point;
 use eraft_env::frames::{Joiner, Splitter};
 use eraft_env::link::{Channel, Party, Route};

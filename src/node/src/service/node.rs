@@ -22,6 +22,7 @@ use crate::observe::{Both, Observer};
 use crate::replica::{AnyMachine, Handle, Identity, Options, Replica, Setup};
 use crate::service::{ClientService, Controls, RateLimiter, Served};
 use eraft_client::Client;
+use eraft_client::internal::*;
 use eraft_env::{Env, spawn};
 use eraft_proto::admin::admin_server::AdminServer;
 use eraft_proto::admin::upgrade_server::UpgradeServer;

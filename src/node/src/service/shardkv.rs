@@ -16,6 +16,7 @@ use crate::service::error::NodeError;
 use crate::service::node::{Asked, Ctrlers, Node, NodeOptions, serve_with};
 use eraft_base::types::{GroupId, NodeId};
 use eraft_client::Client;
+use eraft_client::internal::*;
 use eraft_env::Env;
 use eraft_env::names::written;
 use eraft_env::timers::Clock;

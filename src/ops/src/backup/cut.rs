@@ -14,6 +14,7 @@ use crate::Connection;
 use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;
 use eraft_client::Store;
+use eraft_client::internal::*;
 use eraft_env::timers::Moment;
 use eraft_proto::backup::Opened;
 use eraft_proto::txn::{self, Activity, step::Kind};

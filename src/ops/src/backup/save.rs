@@ -29,13 +29,16 @@ use super::rest::{self, Rest};
 use super::source::Source;
 use super::time;
 use super::writer::Writer;
+use crate::ConnectionExt as _;
 use crate::config_json::config_as_json;
 use crate::error::{Error, ErrorKind, outcome};
+use crate::foreign::check_listed;
 use crate::report::Meter;
 use crate::text::shard_list;
 use crate::{Cluster, Connection, Reporter, Stage, rpc};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{GroupId, ShardId};
+use eraft_client::internal::*;
 use eraft_client::{Client, Which};
 use eraft_env::park;
 use eraft_env::timers::Moment;
@@ -505,7 +508,7 @@ impl Save<'_> {
             return Ok(None);
         }
         if group.is_some() {
-            self.connection.check_listed(nodes.clone()).await?;
+            check_listed(self.connection, nodes.clone()).await?;
         }
         let cluster_id = self.connection.expected_name();
         let is_wanted = |range: &&Range| group.is_none() || shards.contains(&range.shard);

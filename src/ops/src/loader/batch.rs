@@ -9,6 +9,7 @@ use super::Lifetime;
 use crate::error::{Error, outcome};
 use crate::text::shown;
 use eraft_base::limits::Limit;
+use eraft_client::internal::*;
 use eraft_client::{Client, Outcome, Refused};
 use eraft_env::timers::Clock;
 

@@ -15,6 +15,7 @@ use crate::text::shown;
 use crate::{Connection, Error, ErrorKind};
 use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
+use eraft_client::internal::*;
 use eraft_client::store::{Compare, Op, Transaction};
 use eraft_client::{ErrorCode, Store};
 

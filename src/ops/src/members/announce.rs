@@ -11,6 +11,7 @@ use crate::{Cluster, client_options};
 use eraft_base::addresses::Addresses;
 use eraft_base::errors::ErrorCode;
 use eraft_base::types::{ConfigNum, GroupId, NodeId};
+use eraft_client::internal::*;
 use eraft_client::{Client, Found, Outcome, Which};
 use eraft_env::names::written;
 use eraft_machine::ctrler::Config;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use eraft_base::addresses::ADDRESSES_MAX;
 use eraft_base::types::NodeId;
 use eraft_env::Env;
+use eraft_env::LinkExt as _;
 use eraft_env::names::{one_dialable, written};
 use eraft_proto::admin::admin_client::AdminClient;
 use eraft_proto::admin::transfer_reply::Outcome;

@@ -19,14 +19,16 @@ use std::time::Duration;
 
 pub use self::plan::{Balancer, GroupShare, Metric, Plan, RebalanceOptions, ShardMove, Share};
 pub use self::policy::ScaleOptions;
-pub use self::scaler::{Action, Decision, GroupCommand, Scaler};
+pub use self::scaler::{Action, Decision, GroupCommand, Scaler, ScalerExt};
 use crate::Connection;
+use crate::ConnectionExt as _;
 use crate::error::{Error, ErrorKind, outcome};
 pub use crate::leaders::{LeaderPlan, LeaderTransfer, MachineLeaders};
 use crate::space::{Shortage, forecast};
 use crate::status::{ClusterStatus, gather};
 use eraft_base::types::{ConfigNum, GroupId};
 use eraft_client::Client;
+use eraft_client::internal::*;
 use eraft_machine::ctrler::Config;
 use eraft_proto::ctrler::change::Change;
 use eraft_proto::ctrler::{Move, Reassign};

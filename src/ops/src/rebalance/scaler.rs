@@ -15,12 +15,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use easy_ext::ext;
 use futures_util::future::join;
 use serde::Serialize;
 
 use super::policy::{Advice, ScaleOptions, Space, advise, check_moves, describe_full, relieve};
 use super::standby::{Stopped, Survey};
 use super::{Balancer, Load, measure_from, not_sharded, obstacles, reassign, submit, unsettled};
+use crate::ConnectionExt as _;
 use crate::inspect::inspect;
 use crate::space::{Demand, Growth, capacities};
 use crate::status::{ClusterStatus, Node, gather};
@@ -29,6 +31,7 @@ use eraft_base::addresses::Addresses;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{ConfigNum, GroupId};
 use eraft_client::Client;
+use eraft_client::internal::*;
 use eraft_env::timers::{Clock, Moment};
 use eraft_proto::ctrler::{self as pb, resize};
 
@@ -155,11 +158,6 @@ impl Scaler {
     /// Sets a function that is told what a round waits for, such as a slow command or a group that is not ready yet.
     pub fn on_wait(self, on_wait: fn(&str)) -> Self {
         Self { on_wait, ..self }
-    }
-
-    #[doc(hidden)] // for the simulator
-    pub fn with_mutants(self, mutants: Mutants) -> Self {
-        Self { mutants, ..self }
     }
 
     /// Measures the load for one window and acts on it. `execute` runs the commands that start and stop groups.
@@ -346,6 +344,15 @@ impl Scaler {
             Ok(inspection.status)
         };
         checked.await.map_err(|why| unsettled(&why))
+    }
+}
+
+/// The methods for the simulator. They are not part of the stable API.
+#[ext(ScalerExt)]
+impl Scaler {
+    /// Activates `mutants` in the scaler and its operations.
+    pub fn with_mutants(self, mutants: Mutants) -> Self {
+        Self { mutants, ..self }
     }
 }
 

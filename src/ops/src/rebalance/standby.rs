@@ -17,6 +17,7 @@ use eraft_base::addresses::Addresses;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{ConfigNum, GroupId};
 use eraft_client::Client;
+use eraft_client::internal::*;
 use eraft_env::timers::Moment;
 use eraft_machine::ctrler::{Change, Config};
 use eraft_proto::ctrler::{self as pb, StopPhase};

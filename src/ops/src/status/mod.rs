@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 
 use eraft_base::mutants::mutate;
 use eraft_base::types::{ConfigNum, GroupId, NodeId};
+use eraft_client::internal::*;
 use eraft_client::{Client, Found, Outcome, Which};
 use eraft_env::names::{one_dialable, written};
 use eraft_machine::ctrler::{Config, Past};

@@ -16,6 +16,8 @@ use eraft_base::types::{ConfigNum, GroupId, NodeId};
 use eraft_env::random::Draw;
 use eraft_machine::ctrler::{Config, shard_of};
 use eraft_ops::Connection;
+use eraft_ops::ConnectionExt as _;
+use eraft_ops::rebalance::ScalerExt as _;
 use eraft_ops::rebalance::{
     Action, Decision, GroupCommand, Metric, Plan, RebalanceOptions, ScaleOptions, Scaler, apply, measure,
 };

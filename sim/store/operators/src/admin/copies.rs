@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eraft_client::Store;
+use eraft_client::internal::*;
 use eraft_client::store::{Op, Transaction};
 use eraft_env::random::Draw;
 use eraft_ops::Reporter;

@@ -37,6 +37,7 @@ use eraft_base::types::NodeId;
 use eraft_env::BoxFuture;
 use eraft_env::link::Party;
 use eraft_env::random::Draw;
+use eraft_ops::ConnectionExt as _;
 use eraft_ops::{Cluster, Connection};
 use eraft_proto::admin::admin_client::AdminClient;
 use eraft_sim_pure::diagnosis::Statement;

@@ -16,6 +16,7 @@ use eraft_env::random::Draw;
 use eraft_machine::kv::USER_PREFIX;
 use eraft_node::observe::{Event, Observer};
 use eraft_node::replica::{Identity, Service};
+use eraft_ops::ConnectionExt as _;
 use eraft_ops::backup::{Restore, RestoreOptions};
 use eraft_ops::{Cluster, Connection, ErrorKind, Reporter};
 use eraft_sim_cluster::buggify::ParkingOnly;
@@ -79,7 +80,7 @@ impl Admin {
         // Nothing else lets a batch overtake an earlier one, because the new cluster has no faults.
         let buggify = Buggify::new(Arc::new(ParkingOnly(self.world.points.clone())), Party::Client(OPERATOR));
         let mut connection = Connection::group(nodes, Env { buggify, ..self.isolated_surroundings() });
-        connection.mutants = self.world.mutants;
+        connection.set_mutants(self.world.mutants);
         let result = restore(path, &connection, draw).await;
         let result = result.map(|()| contents.0.lock().clone());
         if result.is_ok()

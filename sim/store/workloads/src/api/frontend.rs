@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eraft_base::types::NodeId;
+use eraft_client::internal::*;
 use eraft_client::store::{CallOptions, Written};
 use eraft_client::{Error, ErrorCode, Outcome, Page};
+use eraft_env::LinkExt as _;
 use eraft_env::link::{Channel, Hook as _, Party, Route};
 use eraft_node::service::gateway::grpc::CODE_KEY;
 use eraft_proto::api::key_value_client::KeyValueClient;

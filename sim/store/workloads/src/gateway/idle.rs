@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eraft_base::types::NodeId;
+use eraft_client::internal::*;
 use eraft_client::{Client, ClientOptions, Outcome};
 use eraft_sim_pure::diagnosis::Key;
 use eraft_sim_pure::statement;

@@ -16,6 +16,7 @@ use eraft_base::errors::ErrorCode;
 use eraft_base::types::NodeId;
 use eraft_client::history::{Operation, OperationResult};
 use eraft_client::store::CallOptions;
+use eraft_env::LinkExt as _;
 use eraft_env::link::{Channel, Hook as _, Party, Route};
 use eraft_node::service::gateway::grpc::CODE_KEY;
 use eraft_node::service::gateway::{ETag, Tags, Waited};

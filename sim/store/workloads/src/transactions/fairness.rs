@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
+use eraft_client::internal::*;
 use eraft_client::store::{CallOptions, LeaseId, Op, Transaction};
 use eraft_client::{Error, ErrorCode};
 use eraft_env::random::Draw;

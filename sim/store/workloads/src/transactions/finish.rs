@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use eraft_base::limits::Limit;
 use eraft_base::types::{NodeId, ShardId};
+use eraft_client::internal::*;
 use eraft_env::link::Party;
 use eraft_env::random::Draw;
 use eraft_proto::txn::{Action, Hold, compare::Expected, step::Kind};

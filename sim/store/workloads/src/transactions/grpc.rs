@@ -8,6 +8,7 @@ use bytes::Bytes;
 use eraft_base::types::NodeId;
 use eraft_client::ErrorCode;
 use eraft_client::store::{CallOptions, Cursor};
+use eraft_env::LinkExt as _;
 use eraft_env::random::Draw;
 use eraft_node::service::gateway::grpc::CODE_KEY;
 use eraft_proto::api::coordination_client::CoordinationClient;

@@ -6,6 +6,7 @@ use std::future::ready;
 use std::time::Duration;
 
 use bytes::Bytes;
+use eraft_client::internal::*;
 use eraft_client::store::{CallOptions, Cursor};
 use eraft_client::{Error, ErrorCode};
 use eraft_env::link::Party;

@@ -38,6 +38,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use eraft_client::internal::*;
 use eraft_client::{Client, Store};
 use eraft_env::link::Party;
 use eraft_proto::txn::{self as pb, step::Kind};

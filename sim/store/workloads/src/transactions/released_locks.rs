@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
+use eraft_client::internal::*;
 use eraft_client::store::CallOptions;
 use eraft_proto::txn::{self as pb, Action, compare::Expected};
 use eraft_sim_pure::diagnosis::Key;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eraft_base::types::NodeId;
+use eraft_client::internal::*;
 use eraft_client::store::{self, Cursor};
 use eraft_client::{Error, ErrorCode};
 use eraft_proto::txn::Event;

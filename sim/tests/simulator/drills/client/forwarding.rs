@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use eraft_base::types::NodeId;
+use eraft_client::internal::*;
 use eraft_client::{Client, ClientOptions, Host, Store};
 use eraft_env::BoxFuture;
 use eraft_machine::ctrler::Config;

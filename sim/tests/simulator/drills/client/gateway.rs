@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use eraft_client::internal::*;
 use eraft_client::{Client, ErrorCode};
 use eraft_env::caller::{Caller, Party};
 use eraft_node::service::RateLimiter;

@@ -5,6 +5,7 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
+use eraft_client::internal::*;
 use eraft_client::store::{CallOptions, Written};
 use eraft_client::{Client, ErrorCode, Found, Handover, Page, Store, Which};
 use eraft_env::trace::{TraceContext, TraceId, TraceParent};

@@ -24,6 +24,7 @@ use std::sync::atomic::AtomicU16;
 
 use bytes::Bytes;
 use eraft_base::mutants::{MutantId, Mutants};
+use eraft_client::internal::*;
 use eraft_client::store::CallOptions;
 use eraft_client::{Error, ErrorCode, Outcome, Store};
 use eraft_env::BoxFuture;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use eraft_base::addresses::Addresses;
 use eraft_base::types::{ConfigNum, GroupId};
+use eraft_client::internal::*;
 use eraft_client::{Client, ClientOptions, ErrorCode, Store};
 use eraft_machine::ctrler::{Config, Placement, Source, shard_of};
 use eraft_machine::kv::key_of;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::pin::pin;
 
+use eraft_client::internal::*;
 use eraft_client::{Client, ClientOptions, ErrorCode, Store};
 use eraft_proto::kv::RefusedReason::RefusedDeadline;
 use madsim::time::{Instant, sleep, timeout};

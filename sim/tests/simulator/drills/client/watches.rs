@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use eraft_client::internal::*;
 use eraft_client::{ErrorCode, Store, Watch};
 use eraft_proto::kv::RefusedReason::{RefusedForbidden, RefusedFull};
 use eraft_proto::kv::request::Operation;

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use eraft_base::types::{GroupId, NodeId};
 use eraft_client::Client;
+use eraft_client::internal::*;
 use eraft_node::replica::Service;
 use eraft_node::service::shardkv::MigrationOptions;
 use eraft_proto::admin::Status;

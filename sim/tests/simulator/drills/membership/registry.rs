@@ -1,6 +1,7 @@
 //! Sends random claims and reports to a controller, and compares its record of group identities with a model.
 
 use eraft_base::types::{ConfigNum, GroupId};
+use eraft_client::internal::*;
 use eraft_client::{Client, ClientOptions, Outcome, Which};
 use eraft_node::replica::Service;
 use eraft_proto::ctrler::change::Change;

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use eraft_env::LinkExt as _;
 use eraft_env::frames::{Joiner, Splitter};
 use eraft_env::link::Frames;
 use eraft_env::outgoing;

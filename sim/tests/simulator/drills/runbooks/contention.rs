@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use eraft_base::types::NodeId;
+use eraft_client::internal::*;
 use eraft_client::store::{Compare, Op, Transaction};
 use eraft_client::{Client, ClientOptions, ErrorCode, Store};
 use eraft_env::Env;

@@ -4,6 +4,7 @@ use std::pin::pin;
 
 use eraft_base::types::ShardId;
 use eraft_client::Store;
+use eraft_client::internal::*;
 use eraft_client::store::{Op, Transaction};
 use eraft_proto::txn::{Track, step::Kind};
 use futures_util::FutureExt as _;

@@ -1,6 +1,7 @@
 //! Runbooks in which a service manager restarts a node with flags that its cluster has outgrown, or on a wrong disk.
 
 use eraft_base::types::NodeId;
+use eraft_client::internal::*;
 use eraft_node::replica::Service;
 use eraft_ops::members::{self, ChangeOptions};
 use eraft_ops::{Connection, Reporter};

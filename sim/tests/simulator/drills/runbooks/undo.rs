@@ -7,6 +7,7 @@ use bytes::Bytes;
 use eraft_base::mutants::{MutantId, Mutants};
 use eraft_client::Store;
 use eraft_client::store::{Op, Transaction};
+use eraft_ops::ConnectionExt as _;
 use eraft_ops::backup::{Restore, RestoreOptions, Restored};
 use eraft_ops::{Connection, Reporter};
 
@@ -86,7 +87,7 @@ pub(super) async fn with_concurrent_writes(sandbox: &Sandbox) -> Checked {
     let mutant = Mutants::with(MutantId::BackupRestoreOverwritesNewKey);
     for (mutants, is_safe) in [(Mutants::default(), true), (mutant, false)] {
         store.delete_prefix(PREFIX).run().await.succeeds("the deletion")?;
-        racing.mutants = mutants;
+        racing.set_mutants(mutants);
         let restored = restore(&racing, &path, missing_keys()).await?;
         let found = contents(&connection).await?;
         ensure(found.len() == 2, || format!("the cluster holds {found:?}"))?;
@@ -109,7 +110,7 @@ pub(super) async fn after_expiry(sandbox: &Sandbox) -> Checked {
     let (mut restoring, mutant) = (connection.clone(), Mutants::with(MutantId::BackupRestoreRevivesExpired));
     for (mutants, is_right) in [(Mutants::default(), true), (mutant, false)] {
         store.delete_prefix(PREFIX).run().await.succeeds("the deletion")?;
-        restoring.mutants = mutants;
+        restoring.set_mutants(mutants);
         let restored = restore(&restoring, &path, missing_keys()).await?;
         same("whether the restore counts an expired key", restored.expired_keys == 1, is_right)?;
         same(

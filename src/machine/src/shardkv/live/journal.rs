@@ -11,7 +11,7 @@ use prost::Message as _;
 use crate::kv::USER_PREFIX;
 use crate::shardkv::machine::DELETE_LIMIT;
 use crate::shardkv::record::{damaged, journal_key, journal_prefix};
-use crate::view::{Batch, KeyRange, PageLimit, View, ViewError, Within, collect};
+use crate::view::{Batch, KeyRange, PageLimit, PageLimitExt as _, View, ViewError, Within, collect};
 use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{ConfigNum, ShardId};

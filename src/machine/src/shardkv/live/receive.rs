@@ -6,7 +6,7 @@ use crate::shardkv::chunk::{CHUNK_LIMIT, pack_live};
 use crate::shardkv::machine::{DELETE_LIMIT, ShardMachine, ShardReply};
 use crate::shardkv::migrate::{ChunkSummary, Stage, Tenure, TenureId};
 use crate::shardkv::record::{data_prefix, load_config, load_tenures, save_tenures};
-use crate::view::{Batch, KeyRange, View, ViewError, Within, collect};
+use crate::view::{Batch, KeyRange, PageLimitExt as _, View, ViewError, Within, collect};
 use crate::{hash_delta, hash_deltas};
 use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;

@@ -13,6 +13,7 @@ use eraft_base::errors::for_display;
 use eraft_base::types::NodeId;
 use eraft_client::look_up;
 use eraft_env::Env;
+use eraft_env::LinkExt as _;
 use eraft_env::link::Link;
 use eraft_env::names::{await_first_lookup, one_dialable, written};
 use eraft_env::timers::Clock;

@@ -23,11 +23,12 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::get;
+use easy_ext::ext;
 
 pub use self::error::{RunError, StartError};
 pub use self::join::status_at;
 pub use self::running::RunningNode;
-pub use self::starting::{NodeParts, StartingNode};
+pub use self::starting::{LocateExt, NodeParts, StartingNode};
 use super::admin;
 use super::room::Reserve;
 use super::tls::{Files, NodeCredentials, Own};
@@ -119,39 +120,6 @@ impl<M: Served> NodeBuilder<M> {
         Self::for_service(cluster_name.into(), Service::Kv, directory.into(), |parts| parts.serve(machine))
     }
 
-    /// Like [`NodeBuilder::new`], for a node of any service. `serve` runs the node.
-    #[doc(hidden)]
-    pub fn for_service<F: Future<Output = Result<(), NodeError>> + Send + 'static>(
-        cluster_name: String,
-        service: Service,
-        base_directory: PathBuf,
-        serve: impl FnOnce(NodeParts<M>) -> F + Send + 'static,
-    ) -> Self {
-        Self {
-            serve: Box::new(move |parts| Box::pin(serve(parts))),
-            service,
-            cluster_name,
-            base_directory,
-            group: Group::Unset,
-            listen: None,
-            admin: None,
-            client_tls: None,
-            peer_tls: None,
-            allows_plaintext: false,
-            allows_anonymous: false,
-            holds_upgrade: false,
-            credentials: None,
-            rate_limit: None,
-            gateway: GatewayOptions::default(),
-            replica: Options { compare_every_ms: 24 * 60 * 60 * 1000, ..Options::default() },
-            reserve: Reserve::Usual,
-            sizes: Sizes::default(),
-            compression: Compression::None,
-            slow_request: Duration::from_secs(1),
-            transfer_timeout: Duration::from_secs(5),
-        }
-    }
-
     /// Makes this node the member `id` of the group with the addresses `members`. Use the same list on every node. A new
     /// group bootstraps once all listed nodes are running.
     ///
@@ -228,13 +196,6 @@ impl<M: Served> NodeBuilder<M> {
         self
     }
 
-    /// Uses TLS files that are already loaded, instead of the other TLS settings.
-    #[doc(hidden)]
-    pub fn credentials(mut self, credentials: NodeCredentials) -> Self {
-        self.credentials = Some(credentials);
-        self
-    }
-
     /// Limits each client to `requests_per_second`. Excess requests are rejected as overloaded, and the client retries them.
     /// Clients are identified by certificate, or else by IP address. The default is 0, which means no limit.
     pub fn rate_limit(mut self, requests_per_second: u32) -> Self {
@@ -246,13 +207,6 @@ impl<M: Served> NodeBuilder<M> {
     /// balancer. IP addresses, `localhost` and the node's own names are always accepted.
     pub fn allowed_hosts(mut self, hosts: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.gateway.allowed_hosts = hosts.into_iter().map(Into::into).collect();
-        self
-    }
-
-    /// Replaces all settings of the HTTP and typed gRPC APIs.
-    #[doc(hidden)]
-    pub fn gateway(mut self, options: GatewayOptions) -> Self {
-        self.gateway = options;
         self
     }
 
@@ -348,6 +302,54 @@ impl<M: Served> NodeBuilder<M> {
             admin::INDEX.split_inclusive('\n').filter(|line| !line.starts_with("/debug")).collect();
         let pages = Router::new().route("/", get(move || std::future::ready(index.clone())));
         self.locate().await?.start(pages, async {}).await
+    }
+}
+
+/// The settings that only eraft's own servers use. They are not part of the stable API.
+#[ext(NodeBuilderExt)]
+impl<M: Served> NodeBuilder<M> {
+    /// Like [`NodeBuilder::new`], for a node of any service. `serve` runs the node.
+    pub fn for_service<F: Future<Output = Result<(), NodeError>> + Send + 'static>(
+        cluster_name: String,
+        service: Service,
+        base_directory: PathBuf,
+        serve: impl FnOnce(NodeParts<M>) -> F + Send + 'static,
+    ) -> Self {
+        Self {
+            serve: Box::new(move |parts| Box::pin(serve(parts))),
+            service,
+            cluster_name,
+            base_directory,
+            group: Group::Unset,
+            listen: None,
+            admin: None,
+            client_tls: None,
+            peer_tls: None,
+            allows_plaintext: false,
+            allows_anonymous: false,
+            holds_upgrade: false,
+            credentials: None,
+            rate_limit: None,
+            gateway: GatewayOptions::default(),
+            replica: Options { compare_every_ms: 24 * 60 * 60 * 1000, ..Options::default() },
+            reserve: Reserve::Usual,
+            sizes: Sizes::default(),
+            compression: Compression::None,
+            slow_request: Duration::from_secs(1),
+            transfer_timeout: Duration::from_secs(5),
+        }
+    }
+
+    /// Uses TLS files that are already loaded, instead of the other TLS settings.
+    pub fn credentials(mut self, credentials: NodeCredentials) -> Self {
+        self.credentials = Some(credentials);
+        self
+    }
+
+    /// Replaces all settings of the HTTP and typed gRPC APIs.
+    pub fn gateway(mut self, options: GatewayOptions) -> Self {
+        self.gateway = options;
+        self
     }
 }
 

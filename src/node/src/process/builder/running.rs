@@ -112,7 +112,6 @@ impl<M: Served> RunningNode<M> {
     }
 
     /// Like [`RunningNode::shutdown`], with another timeout for the leadership transfer.
-    #[doc(hidden)]
     pub async fn shutdown_within(self, transfer_timeout: Duration) -> Result<(), RunError> {
         let _ = self.shutdown.send(transfer_timeout);
         self.stopped.await

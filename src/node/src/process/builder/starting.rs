@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use axum::Router;
 use bytesize::ByteSize;
+use easy_ext::ext;
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinSet};
 
@@ -87,8 +88,47 @@ pub struct StartingNode<M: Served> {
 }
 
 impl<M: Served> NodeBuilder<M> {
+    /// Lowers the write buffer and the log limit to what the disk of `directory` and its reserve allow. An error is the conflict.
+    fn fit_to_disk(&mut self, directory: &Path) -> Result<Disk, String> {
+        let asked = DiskSettings {
+            reserve: self.reserve,
+            write_buffer_bytes: self.sizes.write_buffer_bytes as u64,
+            log_bytes_max: self.replica.log_bytes_max as u64,
+        };
+        let disk_bytes = disk_bytes(directory);
+        let DiskPlan { write_buffer_bytes, compaction_bytes, default_log_bytes_max } =
+            asked.plan(disk_bytes, !directory.join(STORES_DIRECTORY).exists())?;
+        self.sizes.write_buffer_bytes = write_buffer_bytes as usize;
+        self.replica.default_log_bytes_max = default_log_bytes_max as usize;
+        self.replica = self.replica.tuned(self.replica.tuning());
+
+        let log_bytes_max = self.replica.log_bytes_max as u64;
+        let reserve = ByteSize(self.reserve.of(disk_bytes).max(compaction_bytes));
+        if write_buffer_bytes < asked.write_buffer_bytes || log_bytes_max < asked.log_bytes_max {
+            tracing::info!(
+                target: "eraft::node",
+                "running with a --write-buffer of {} and a --log-bytes-max of {}, to fit a disk of {} with a --disk-reserve of {reserve}",
+                ByteSize(write_buffer_bytes), ByteSize(log_bytes_max), ByteSize(disk_bytes)
+            );
+        }
+        let needed = disk_plan::compaction_bytes(write_buffer_bytes);
+        if self.reserve != Reserve::Usual && compaction_bytes < needed {
+            tracing::warn!(
+                target: "eraft::node",
+                "a compaction can need {}, which is more than the --disk-reserve of {reserve}, so this node may exit when its disk is \
+                 almost full; remove or raise --disk-reserve",
+                ByteSize(needed)
+            );
+        }
+        Ok(Disk { directory: directory.to_owned(), reserve: self.reserve, compaction_bytes })
+    }
+}
+
+/// The first step of a start, for servers that act between the steps. It is not part of the stable API.
+#[ext(LocateExt)]
+#[allow(async_fn_in_trait, reason = "the trait has one implementation")]
+impl<M: Served> NodeBuilder<M> {
     /// Loads the TLS files and determines the node's ID and addresses. Refuses an exposed port before anything is written.
-    #[doc(hidden)]
     pub async fn locate(mut self) -> Result<StartingNode<M>, StartError> {
         let invalid = StartError::InvalidOptions;
         let parse = |members: &str| {
@@ -166,41 +206,6 @@ impl<M: Served> NodeBuilder<M> {
             surroundings: around,
             credentials,
         })
-    }
-
-    /// Lowers the write buffer and the log limit to what the disk of `directory` and its reserve allow. An error is the conflict.
-    fn fit_to_disk(&mut self, directory: &Path) -> Result<Disk, String> {
-        let asked = DiskSettings {
-            reserve: self.reserve,
-            write_buffer_bytes: self.sizes.write_buffer_bytes as u64,
-            log_bytes_max: self.replica.log_bytes_max as u64,
-        };
-        let disk_bytes = disk_bytes(directory);
-        let DiskPlan { write_buffer_bytes, compaction_bytes, default_log_bytes_max } =
-            asked.plan(disk_bytes, !directory.join(STORES_DIRECTORY).exists())?;
-        self.sizes.write_buffer_bytes = write_buffer_bytes as usize;
-        self.replica.default_log_bytes_max = default_log_bytes_max as usize;
-        self.replica = self.replica.tuned(self.replica.tuning());
-
-        let log_bytes_max = self.replica.log_bytes_max as u64;
-        let reserve = ByteSize(self.reserve.of(disk_bytes).max(compaction_bytes));
-        if write_buffer_bytes < asked.write_buffer_bytes || log_bytes_max < asked.log_bytes_max {
-            tracing::info!(
-                target: "eraft::node",
-                "running with a --write-buffer of {} and a --log-bytes-max of {}, to fit a disk of {} with a --disk-reserve of {reserve}",
-                ByteSize(write_buffer_bytes), ByteSize(log_bytes_max), ByteSize(disk_bytes)
-            );
-        }
-        let needed = disk_plan::compaction_bytes(write_buffer_bytes);
-        if self.reserve != Reserve::Usual && compaction_bytes < needed {
-            tracing::warn!(
-                target: "eraft::node",
-                "a compaction can need {}, which is more than the --disk-reserve of {reserve}, so this node may exit when its disk is \
-                 almost full; remove or raise --disk-reserve",
-                ByteSize(needed)
-            );
-        }
-        Ok(Disk { directory: directory.to_owned(), reserve: self.reserve, compaction_bytes })
     }
 }
 

@@ -17,6 +17,7 @@ use crate::replica::options::ms;
 use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{NodeId, Position, Term};
+use eraft_env::LinkExt as _;
 use eraft_env::link::{Channel, Party, Route};
 use eraft_env::timers::Moment;
 use eraft_raft::quorum::{self, Outcome};

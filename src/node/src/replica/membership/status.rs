@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use eraft_base::types::NodeId;
 use eraft_env::Env;
+use eraft_env::LinkExt as _;
 use eraft_env::link::{Channel, Party, Route};
 use eraft_proto::admin::admin_client::AdminClient;
 use eraft_proto::admin::{Status, StatusRequest};

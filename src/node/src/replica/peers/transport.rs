@@ -29,6 +29,7 @@ use crate::replica::membership::membership_state::MembershipState;
 use crate::replica::options::{Options, ms};
 use eraft_base::limits::Limit;
 use eraft_base::types::NodeId;
+use eraft_env::LinkExt as _;
 use eraft_env::buggify::Point;
 use eraft_env::frames::Splitter;
 use eraft_env::link::{Channel, Party, Route};

@@ -20,6 +20,7 @@ use crate::replica::stores::state::Snapshot;
 use eraft_base::errors::ErrorCode;
 use eraft_base::limits::Limit;
 use eraft_base::types::{NodeId, Term};
+use eraft_env::LinkExt as _;
 use eraft_env::buggify::{Buggify, Point};
 use eraft_env::frames::{Joiner, Splitter};
 use eraft_env::link::{Channel, Frames, Party, Route};

@@ -19,7 +19,7 @@ use super::checksum;
 use crate::replica::stores::state::{APPLIED_KEY, Summary};
 use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
-use eraft_machine::view::{Batch, KeyRange, PageLimit, ViewError, redacted};
+use eraft_machine::view::{Batch, KeyRange, PageLimit, PageLimitExt as _, ViewError, redacted};
 use eraft_machine::{DRIVER_PREFIX, StateDigest};
 use eraft_proto::raft as pb;
 use eraft_storage::{StorageError, Store, Volume};

@@ -10,7 +10,7 @@ use prost::Message as _;
 use crate::replica::wire::{self, Malformed};
 use eraft_base::limits::Limit;
 use eraft_base::types::Index;
-use eraft_machine::view::{Batch, KeyRange, PageLimit};
+use eraft_machine::view::{Batch, KeyRange, PageLimit, PageLimitExt as _};
 use eraft_proto::raft as pb;
 use eraft_raft::{Base, Entry, HardState, Log, Membership, Persist, Position};
 pub(crate) use eraft_storage::names::LOG_STORE;

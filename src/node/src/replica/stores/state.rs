@@ -22,7 +22,7 @@ use crate::replica::wire::{Malformed, position};
 use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Index;
-use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError, Visitor};
+use eraft_machine::view::{Batch, KeyRange, PageLimit, PageLimitExt as _, Pair, View, ViewError, Visitor};
 use eraft_machine::{ContentDelta, DRIVER_PREFIX, StateDigest, split_deltas_with};
 use eraft_proto::raft as pb;
 use eraft_raft::{Base, Membership, Position};

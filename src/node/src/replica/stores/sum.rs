@@ -2,7 +2,7 @@
 
 use eraft_base::limits::Limit;
 use eraft_env::timers::Clock;
-use eraft_machine::view::{KeyRange, PageLimit, View, ViewError};
+use eraft_machine::view::{KeyRange, PageLimit, PageLimitExt as _, View, ViewError};
 use eraft_machine::{DRIVER_PREFIX, StateDigest};
 
 /// The command of the entry at which replicas are compared. No state machine can decode it, so every version rejects it

@@ -29,7 +29,7 @@ use eraft_env::{channel_frames, spawn};
 use eraft_machine::StateDigest as Sum;
 use eraft_machine::kv::USER_PREFIX;
 use eraft_machine::txn::{self, Expiring};
-use eraft_machine::view::{KeyRange, PageLimit, Pair, View as _, ViewError, Within};
+use eraft_machine::view::{KeyRange, PageLimit, PageLimitExt as _, Pair, View as _, ViewError, Within};
 use eraft_proto::backup as pb;
 use eraft_proto::backup::backup_server::Backup;
 use eraft_proto::backup::piece::Content;

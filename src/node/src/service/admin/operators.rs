@@ -11,6 +11,7 @@ use crate::service::pipeline::audit;
 use crate::service::{ClientService, DEADLINE_MS_MAX};
 use eraft_base::addresses::Addresses;
 use eraft_base::types::NodeId;
+use eraft_client::internal::*;
 use eraft_env::caller::Caller;
 use eraft_env::timers::Clock;
 use eraft_machine::shardkv::Wait;

@@ -8,6 +8,7 @@ use futures_util::{Stream, StreamExt as _};
 use super::{Admitted, Class, ETag, Gateway, Problem};
 use crate::service::admission::limited;
 use eraft_base::errors::ErrorCode;
+use eraft_client::internal::*;
 use eraft_client::store::{Committed, Compare, Cursor, Events, Item, LeaseId, Op, Transaction};
 use eraft_env::permissions::Access;
 use eraft_proto::api::{self as pb, compare::Expected, operation::Kind};

@@ -11,6 +11,7 @@ use tonic::{Code, Request, Response, Status};
 use super::coordination::{WAIT_DEFAULT, compare, etag, extend, operation};
 use super::{Admitted, Change, Class, ETag, Gateway, Problem, Tags, Write};
 use eraft_base::errors::ErrorCode;
+use eraft_client::internal::*;
 use eraft_client::store::{CallOptions, Event, Item, Transaction};
 use eraft_env::caller::Caller;
 use eraft_env::trace::TraceParent;

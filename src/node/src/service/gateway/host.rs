@@ -10,6 +10,7 @@ use crate::replica::{Service, cluster_name};
 use crate::service::RateLimiter;
 use crate::service::machines::services::NodePipeline;
 use eraft_base::types::GroupId;
+use eraft_client::internal::*;
 use eraft_client::{Client, ClientOptions, Epochs, Host};
 use eraft_env::BoxFuture;
 use eraft_env::caller::Caller;

@@ -23,6 +23,7 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use super::RateLimiter;
 use eraft_base::errors::ErrorCode;
 use eraft_base::mutants::mutate;
+use eraft_client::internal::*;
 use eraft_client::store::{CallOptions, Written};
 use eraft_client::{Client, Store};
 use eraft_env::caller::{Caller, Role};

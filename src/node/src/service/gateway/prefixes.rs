@@ -2,6 +2,7 @@
 
 use super::{Admitted, Problem};
 use crate::service::pipeline::audit::{self, UnderWay};
+use eraft_client::internal::*;
 use eraft_client::store::CallOptions;
 use eraft_env::permissions::Access;
 use eraft_proto::api::{DeletePrefixRequest, DeletePrefixResponse};

@@ -11,6 +11,7 @@ use crate::service::pipeline::replies::{accepted, denied, refusal};
 use crate::service::pipeline::route::Mismatch;
 use eraft_base::mutants::mutate;
 use eraft_base::types::GroupId;
+use eraft_client::internal::*;
 use eraft_env::timers::Moment;
 use eraft_machine::ctrler::{handovers, registry};
 use eraft_proto::ctrler::Query;

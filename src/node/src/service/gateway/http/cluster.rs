@@ -6,6 +6,7 @@ use super::rejection::Rejection;
 use crate::service::gateway::{Class, Problem};
 use eraft_base::errors::ErrorCode;
 use eraft_client::Store;
+use eraft_client::internal::*;
 use eraft_proto::fencing::cluster_mismatch;
 
 const CLUSTER: HeaderName = HeaderName::from_static("eraft-cluster");

@@ -43,6 +43,7 @@ pub use browser::allowed_host;
 pub(crate) use browser::{Hosts, check_origin, is_from_browser};
 use eraft_base::errors::ErrorCode;
 use eraft_client::Store;
+use eraft_client::internal::*;
 use eraft_client::store::CallOptions;
 use eraft_env::BoxFuture;
 use eraft_env::caller::{Caller, Role};

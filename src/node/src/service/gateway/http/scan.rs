@@ -13,6 +13,7 @@ use serde_json::{Map, Value};
 use super::json::{bytes_field, state_fields};
 use super::{Api, json, url};
 use crate::service::gateway::{Problem, SCAN_LIMIT_MAX, ScanPage};
+use eraft_client::internal::*;
 use eraft_client::store::Item;
 use eraft_proto::txn::Form;
 

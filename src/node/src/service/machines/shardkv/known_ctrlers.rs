@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::replica::group_file;
 use eraft_client::Client;
+use eraft_client::internal::*;
 use eraft_proto::ctrler::KnownCtrlers;
 use eraft_storage::Volume;
 

@@ -23,7 +23,7 @@ use eraft_machine::shardkv::{
     ShardMachine, ShardQuery, ShardReply, TenureId,
 };
 use eraft_machine::txn::LOCKED;
-use eraft_machine::view::{PageLimit, View, ViewError};
+use eraft_machine::view::{PageLimit, PageLimitExt as _, View, ViewError};
 use eraft_proto::kv::{Command, Limits, RefusedReason, done, request};
 use eraft_proto::shardkv::{self, command};
 use eraft_proto::{admin, ctrler as ctrlerpb, shardkv as pb};

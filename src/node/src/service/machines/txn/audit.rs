@@ -12,6 +12,7 @@ use super::Worker;
 use crate::service::DEADLINE_MS_MAX;
 use eraft_base::limits::Limit;
 use eraft_base::types::{GroupId, ShardId};
+use eraft_client::internal::*;
 use eraft_client::{Client, Error, Which};
 use eraft_machine::txn::{leases_after, load_state};
 use eraft_machine::view::Within;

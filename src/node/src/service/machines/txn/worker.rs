@@ -14,6 +14,7 @@ use crate::service::pipeline::erased::AnyServed;
 use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;
 use eraft_base::types::ShardId;
+use eraft_client::internal::*;
 use eraft_client::{Client, Store};
 use eraft_env::park;
 use eraft_env::timers::{Clock, Moment};

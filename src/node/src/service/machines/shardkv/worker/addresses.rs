@@ -15,6 +15,7 @@ use super::Worker;
 use super::concerns::{Concerns, Topic};
 use eraft_base::mutants::mutate;
 use eraft_base::types::{ConfigNum, NodeId};
+use eraft_client::internal::*;
 use eraft_env::timers::Moment;
 use eraft_proto::admin::{MemberStatus, Status};
 use eraft_proto::ctrler::{Advertise, Group, Registration};

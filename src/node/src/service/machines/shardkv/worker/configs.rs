@@ -15,6 +15,7 @@ use crate::replica::Decision;
 use eraft_base::errors::ErrorCode;
 use eraft_base::limits::Limit;
 use eraft_base::types::ConfigNum;
+use eraft_client::internal::*;
 use eraft_client::{Found, Which};
 use eraft_env::buggify::Point;
 use eraft_env::park;

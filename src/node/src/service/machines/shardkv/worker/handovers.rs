@@ -16,6 +16,7 @@ use crate::replica::Decision;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{ConfigNum, ShardId, Term};
 use eraft_client::Which;
+use eraft_client::internal::*;
 use eraft_env::timers::Moment;
 use eraft_machine::shardkv::{ShardQuery, leaving_copies};
 use eraft_proto::ctrler::{Handover, Report};

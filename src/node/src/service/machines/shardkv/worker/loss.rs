@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 
 use super::{Failed, Worker};
 use eraft_base::types::{GroupId, ShardId};
+use eraft_client::internal::*;
 use eraft_machine::shardkv::{ShardState, Versions, disposable_copies, leaving_copies};
 use eraft_machine::txn::version_to_report;
 use eraft_proto::admin::Status;

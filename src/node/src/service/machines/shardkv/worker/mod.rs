@@ -42,6 +42,7 @@ use super::{LiveMigration, entry};
 use crate::replica::{Decision, Handle, Identity, cluster_name};
 use concerns::Concerns;
 use eraft_base::types::{GroupId, NodeId};
+use eraft_client::internal::*;
 use eraft_client::{Client, ClientOptions};
 use eraft_env::Env;
 use eraft_env::random::Site;

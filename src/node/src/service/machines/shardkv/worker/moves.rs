@@ -24,6 +24,7 @@ use crate::service::machines::txn;
 use eraft_base::addresses::Addresses;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{GroupId, ShardId};
+use eraft_client::internal::*;
 use eraft_client::{Handover, Outcome, Refused};
 use eraft_env::buggify::Point;
 use eraft_env::park;

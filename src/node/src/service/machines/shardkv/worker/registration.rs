@@ -11,6 +11,7 @@ use super::concerns::{Concerns, Topic};
 use crate::service::Served as _;
 use eraft_base::types::{ConfigNum, GroupId};
 use eraft_client::Which;
+use eraft_client::internal::*;
 use eraft_machine::shardkv::{ShardMachine, ShardQuery};
 use eraft_machine::txn::version_at;
 use eraft_proto::admin::Status;

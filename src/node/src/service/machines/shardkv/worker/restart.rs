@@ -14,6 +14,7 @@ use futures_util::stream::FuturesUnordered;
 use super::Worker;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::ConfigNum;
+use eraft_client::internal::*;
 use eraft_machine::ctrler::{Config, Past};
 use eraft_machine::shardkv::{ShardState, Wait};
 use eraft_proto::admin::Status;

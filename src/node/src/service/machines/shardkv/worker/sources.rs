@@ -12,6 +12,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use eraft_base::addresses::Addresses;
 use eraft_base::types::{GroupId, ShardId};
+use eraft_client::internal::*;
 use eraft_client::{Client, ClientOptions, Handover, Outcome, named_members};
 use eraft_env::Env;
 use eraft_env::timers::Moment;
