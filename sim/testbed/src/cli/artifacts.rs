@@ -11,6 +11,7 @@ use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::plural::{count, count_of};
 use eraft_testbed_core::shrink::{Effort, SECONDS_MAX, Search, ShrinkError};
 use eraft_testbed_core::trace::Reader;
+use eraft_testbed_core::verdict::Violation;
 use eraft_testbed_core::{RunResult, files, output};
 use eraft_testbed_os::interrupt;
 
@@ -120,10 +121,11 @@ pub(super) fn print_run_with(
         output::line(out, format!("{succeeded} of {} succeeded", count(started, "operation")))?;
     }
     match &outcome.violation {
-        Some(found) => output::line(
-            out,
-            format!("{}: {}", found.oracle, eraft_checker::internal::text::message(&found.message)),
-        ),
+        Some(Violation { oracle, message, .. }) => {
+            let word = if outcome.is_undecided { "undecided: " } else { "" };
+            output::line(out, format!("{word}{oracle}: {}", eraft_checker::internal::text::message(message)))
+        }
+        None if outcome.has_undecided_warning() => output::line(out, "the run is undecided"),
         None => output::line(out, "the run passes"),
     }
 }
@@ -190,7 +192,7 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
     if arguments.trace {
         records.iter().try_for_each(|record| output::line(out, record))?;
     }
-    print_run(out, outcome.redrawn.as_ref().unwrap_or(&artifact.case.plan), &outcome)?;
+    print_run(out, &artifact.case.plan, &outcome)?;
     if !arguments.in_process
         && let Some(advice) = crash_advice::of_run(test, &artifact.case, &outcome)?
     {
@@ -251,7 +253,7 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
             "the replay has used the recorded images; to test rebuilt ones, add --current-images",
         )?;
     }
-    Ok(outcome.verdict().exit_code())
+    Ok(outcome.exit_code())
 }
 
 pub(super) fn size(plan: &Plan, outcome: Option<&Outcome>) -> String {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::plural::count;
 use eraft_testbed_core::seeds::Shard;
+use eraft_testbed_core::verdict::Verdict;
 use eraft_testbed_core::{Case, RunError, RunResult, files, output};
 use eraft_testbed_os::interrupt;
 
@@ -51,10 +52,17 @@ struct Campaign<'a, W> {
     unused_plans: Vec<Case<Plan>>,
     /// Whether the same command would repeat the guided runs, which holds without a corpus and without an interruption.
     is_repeatable: bool,
+    /// Whether the binary has no other test.
+    is_only_test: bool,
     progress: Progress,
 }
 
-pub(super) fn run(arguments: &Arguments, test: &Test, out: &mut impl Write) -> Result<Tally, Failure> {
+pub(super) fn run(
+    arguments: &Arguments,
+    test: &Test,
+    is_only_test: bool,
+    out: &mut impl Write,
+) -> Result<Tally, Failure> {
     let shard = arguments.shard.unwrap_or(Shard::WHOLE);
     let corpus = arguments.corpus.as_deref().map(|root| Corpus::open(root, test, shard)).transpose()?;
     let log = arguments.open_log(test)?;
@@ -73,6 +81,7 @@ pub(super) fn run(arguments: &Arguments, test: &Test, out: &mut impl Write) -> R
         guide: guides.then(|| Guide::new(test, log.total.outage_costs)),
         unused_plans: Vec::new(),
         is_repeatable: log.total.runs == 0 && corpus.is_none(),
+        is_only_test,
         progress: Progress::new(),
         log,
         corpus,
@@ -89,9 +98,13 @@ impl<W: Write> Campaign<'_, W> {
         self.shrink()
     }
 
-    /// Whether a failure has ended the campaign.
+    /// Whether a failure has ended the campaign. An undecided run does not, because a later run may have a violation.
     fn has_stopped(&self) -> bool {
-        self.log.total.failures.iter().any(|it| self.arguments.stops_at(&it.violation.fingerprint))
+        self.log
+            .total
+            .failures
+            .iter()
+            .any(|it| it.verdict == Verdict::Fail && self.arguments.stops_at(&it.violation.fingerprint))
     }
 
     fn jobs(&self) -> usize {
@@ -147,7 +160,6 @@ impl<W: Write> Campaign<'_, W> {
             trial.case.plan.continues_on_unknown = arguments.continue_on_unknown;
             let run = if entry.runs_twice { run_twice } else { Test::execute };
             let outcome = run(test, &trial.case, &attachment);
-            outcome.iter().for_each(|outcome| outcome.settle(&mut trial.case));
             Some(Ok((entry, outcome, trial)))
         };
         let mut done = 0;
@@ -204,7 +216,6 @@ impl<W: Write> Campaign<'_, W> {
             let execute = if twice { run_twice } else { Test::execute };
             let outcome = slow_runs.watch(seed, || execute(test, &case, &attachment));
             let outcome = outcome.inspect_err(|_| proposals.close());
-            outcome.iter().for_each(|outcome| outcome.settle(&mut case));
             Some(outcome.map(|outcome| (position, Trial { seed, origin, case }, outcome)))
         };
         let mut kept = Instant::now();
@@ -246,10 +257,11 @@ impl<W: Write> Campaign<'_, W> {
             return Ok(true);
         };
         let runs = self.log.total.runs.saturating_add(self.log.recent.runs);
-        let shrinks = self.grouper(fingerprint).wants(trial, outcome, &self.log.total, runs);
+        let shrinks =
+            !outcome.is_undecided && self.grouper(fingerprint).wants(trial, outcome, &self.log.total, runs);
         self.log.unshrunk = shrinks.then(|| trial.clone());
         self.report(trial, outcome)?;
-        if self.arguments.stops_at(fingerprint) {
+        if !outcome.is_undecided && self.arguments.stops_at(fingerprint) {
             return Ok(false);
         }
         self.shrink()?;
@@ -424,7 +436,10 @@ impl<W: Write> Campaign<'_, W> {
                 .idle_faults
                 .extend(guide.idle_kinds(self.test).iter().map(|kind| kind.id().to_owned()));
         }
+        self.log.recent.named_faults = self.test.config.named_faults();
+        self.log.recent.has_own_assertions = self.is_only_test;
         self.log.write()?;
+        self.log.total.is_part = self.log.total.shard != Shard::WHOLE;
         self.keep_plans();
         Progress::clear();
         let has_stopped = self.has_stopped();

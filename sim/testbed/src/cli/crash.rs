@@ -100,7 +100,7 @@ pub(super) struct Arguments {
     /// Continue after a failure, and report one for each cause.
     #[arg(long)]
     keep_going: bool,
-    /// Hide the warning with this ID, which is in brackets at the end of its line. It can be repeated.
+    /// Ignore the finding with this ID, which is in brackets at the end of its line. It can be repeated.
     #[arg(long, value_name = "ID")]
     allow: Vec<Id>,
     /// Fail the test if it has the warning with this ID. It can be repeated.
@@ -219,6 +219,7 @@ impl Arguments {
             date: self.date,
             disk_model: if self.disk_model == "posix" { DiskModel::Posix } else { DiskModel::Linux },
             command_timeout: Some(Time(self.command_timeout.unwrap_or(COMMAND_TIMEOUT))),
+            warnings: self.allow.iter().map(|id| (*id, Level::Allow)).collect(),
             ..ProgramTest::default()
         })
     }
@@ -279,9 +280,7 @@ impl Arguments {
             self.baseline(&mut inputs, &options)?;
         self.print_inputs(&inputs, out)?;
         // The runs do not get these levels, because a denied warning must not look like a failed check.
-        let (allowed, denied) =
-            (self.allow.iter().map(|id| (*id, Level::Allow)), self.deny.iter().map(|id| (*id, Level::Deny)));
-        first.levels.chosen = allowed.chain(denied).collect();
+        first.levels.chosen.extend(self.deny.iter().map(|id| (*id, Level::Deny)));
         let shell = inputs.shell(&description, &self.copy, &first);
         first.warnings.extend(images::take_warnings());
         first.warnings.extend(crash_shell::warnings(&shell));

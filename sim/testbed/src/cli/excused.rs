@@ -9,7 +9,8 @@ use crate::warnings::Excuse;
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Excused {
-    uses: BTreeMap<Excuse, u64>,
+    /// The keys are names, because stored results may have excuses that no longer exist.
+    uses: BTreeMap<String, u64>,
     /// The number of runs with an excuse that is not routine.
     runs: u64,
     /// The number of runs whose excuses were counted. The results of release 0.1.7 and earlier have no counts.
@@ -19,7 +20,7 @@ pub(super) struct Excused {
 impl Excused {
     pub fn add_run(&mut self, uses: &BTreeMap<Excuse, u64>) {
         let has_failure = uses.keys().any(|excuse| !excuse.is_routine());
-        self.merge(Self { uses: uses.clone(), runs: has_failure.into(), counted_runs: 1 });
+        self.merge(Self { uses: named(uses), runs: has_failure.into(), counted_runs: 1 });
     }
 
     pub fn merge(&mut self, other: Self) {
@@ -33,7 +34,7 @@ impl Excused {
 
     /// The lines of the summary of a campaign with `all_runs` runs.
     pub fn facts(&self, all_runs: u64, has_details: bool) -> Vec<(&'static str, String)> {
-        let (routine, failures): (Vec<_>, Vec<_>) = self.uses.iter().partition(|(it, _)| it.is_routine());
+        let (routine, failures): (Vec<_>, Vec<_>) = self.uses.iter().partition(|(it, _)| is_routine(it));
         let total = failures.iter().fold(0, |total: u64, (_, uses)| total.saturating_add(**uses));
         let mut text = match total {
             0 => "none".to_owned(),
@@ -53,12 +54,21 @@ impl Excused {
 
 /// The line that counts the excused failures of one run, if it has any.
 pub(super) fn of_run(uses: &BTreeMap<Excuse, u64>) -> Option<String> {
-    let failures: Vec<_> = uses.iter().filter(|(excuse, _)| !excuse.is_routine()).collect();
+    let uses = named(uses);
+    let failures: Vec<_> = uses.iter().filter(|(name, _)| !is_routine(name)).collect();
     (!failures.is_empty()).then(|| format!("excused: {}", list(&failures)))
 }
 
-fn list(uses: &[(&Excuse, &u64)]) -> String {
-    uses.iter().map(|(excuse, uses)| format!("{} {uses}", excuse.name())).collect::<Vec<_>>().join(", ")
+fn named(uses: &BTreeMap<Excuse, u64>) -> BTreeMap<String, u64> {
+    uses.iter().map(|(excuse, uses)| (excuse.name().to_owned(), *uses)).collect()
+}
+
+fn is_routine(name: &str) -> bool {
+    Excuse::ALL.iter().any(|it| it.is_routine() && it.name() == name)
+}
+
+fn list(uses: &[(&String, &u64)]) -> String {
+    uses.iter().map(|(name, uses)| format!("{name} {uses}")).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
@@ -75,7 +85,7 @@ mod tests {
         let stored: Excused = serde_json::from_str(&serde_json::to_string(&excused).unwrap()).unwrap();
         excused.merge(stored);
         let lines = excused.facts(4, true);
-        assert_eq!(lines[0].1, "6 failures in 2 runs: gave-up 4, disk-error 2");
+        assert_eq!(lines[0].1, "6 failures in 2 runs: disk-error 2, gave-up 4");
         assert_eq!(lines[1], ("tolerated", "not-ready 8".to_owned()));
     }
 

@@ -76,8 +76,8 @@ pub(super) struct Arguments {
     /// --keep-going, it is a fifth of the time limit, if there is one.
     #[arg(long, value_name = "SECONDS")]
     shrink_seconds: Option<u64>,
-    /// Fail if a property was never reached or never true, if a command or a kind of operation never succeeded, or if a
-    /// program crashed, or exited after a disk error or SIGTERM.
+    /// Fail if anything was never exercised, including `sometimes` and `reachable` properties, or if a program has exited
+    /// after a disk error or SIGTERM.
     #[arg(long, conflicts_with = "shard")]
     fail_unreached: bool,
     /// The share of seeds that run twice, to check that they repeat.
@@ -101,6 +101,9 @@ pub(super) struct Arguments {
     pub details: bool,
     #[arg(skip)]
     pub caller: Caller,
+    /// Whether the binary has tests that the caller does not pass on.
+    #[arg(skip)]
+    has_other_tests: bool,
 }
 
 /// How a campaign has used its time limit so far, in seconds.
@@ -121,11 +124,12 @@ impl TimeUsed {
 
 impl Arguments {
     /// The campaign of plain `cargo test`.
-    pub(super) fn fixed(seeds: u64) -> Self {
+    pub(super) fn fixed(seeds: u64, has_other_tests: bool) -> Self {
         Self {
             seeds: Some(Seeds::new(0, Some(seeds))),
             check_determinism: CHECK_DETERMINISM_PERCENT,
             caller: Caller::Harness,
+            has_other_tests,
             ..Self::default()
         }
     }
@@ -186,6 +190,7 @@ fn fresh_seeds() -> Seeds {
 }
 
 pub(super) fn execute(arguments: &Arguments, tests: &[Test], out: &mut impl Write) -> Result<u8, Failure> {
+    let is_only_test = tests.len() == 1 && !arguments.has_other_tests;
     let tests = match &arguments.test {
         Some(name) => std::slice::from_ref(super::find(tests, name)?),
         None => tests,
@@ -197,7 +202,7 @@ pub(super) fn execute(arguments: &Arguments, tests: &[Test], out: &mut impl Writ
     for test in tests {
         let tally = match interrupt::is_requested() && !tallies.is_empty() {
             true => tally::Tally::new(&test.config.name, 0, Shard::WHOLE),
-            false => campaign::run(arguments, test, out)?,
+            false => campaign::run(arguments, test, is_only_test, out)?,
         };
         for warning in tally.warnings(arguments.fail_unreached).filter(|_| arguments.github) {
             ci::warn(out, &test.config.name, annotated_file(test), &warning.to_string())?;

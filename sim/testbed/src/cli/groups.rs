@@ -42,7 +42,7 @@ fn needs(plan: &Plan, outcome: &Outcome) -> Vec<String> {
     let settings = outcome.settings.iter().filter(|(_, setting)| setting.position > 0);
     let switches = outcome.switches.first().map(|_| "a thread switch".to_owned());
     let all = faults
-        .chain(outcome.outage_ms.map(|_| "a long outage (`max_outage`)".to_owned()))
+        .chain(outcome.outage_ms.map(|_| "a long outage".to_owned()))
         .chain(switches)
         .chain(actions)
         .chain(settings.map(|(name, setting)| format!("{name} = {}", setting.text)));

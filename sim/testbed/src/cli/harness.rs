@@ -13,7 +13,7 @@ use crate::execution::request::Attachment;
 use crate::execution::test::Test;
 
 pub(super) fn run(tests: Vec<Test>) -> Result<ExitCode, Failure> {
-    let mut trials = Vec::new();
+    let (mut trials, are_several) = (Vec::new(), tests.len() > 1);
     for test in tests.into_iter().map(Arc::new) {
         let name = test.config.name.clone();
         let directory = paths::regressions(&name);
@@ -25,7 +25,9 @@ pub(super) fn run(tests: Vec<Test>) -> Result<ExitCode, Failure> {
         }
         trials.push(trial(format!("{name}::seeds"), move |out| match test.config.seeds {
             0 => Ok(0),
-            seeds => fuzz::execute(&fuzz::Arguments::fixed(seeds), std::slice::from_ref(&*test), out),
+            seeds => {
+                fuzz::execute(&fuzz::Arguments::fixed(seeds, are_several), std::slice::from_ref(&*test), out)
+            }
         }));
     }
     Ok(libtest_mimic::run(&Arguments::from_args(), trials).exit_code())

@@ -8,7 +8,7 @@ use clap::{Arg, CommandFactory};
 use serde::de::{self, DeserializeOwned, Visitor};
 
 use crate::description::programs::{Hosts, ProgramTest};
-use crate::warnings::{Excuse, Id, Level, Scope, Strictness};
+use crate::warnings::{Excuse, Id, Scope, Strictness};
 
 const COMMANDS_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/testbed/CLI.md");
 const KEYS_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/testbed/TEST_FILE.md");
@@ -72,7 +72,7 @@ fn warnings_page_lists_the_catalogue() {
     let mut page = stored[..section(&stored, "Catalogue").start].to_owned();
     page += "## Catalogue\n\n| ID | Default | Denied by | Meaning |\n|---|---|---|---|\n";
     for entry in Id::ALL.iter().map(|id| id.entry()) {
-        let level = if entry.severity == Level::Note { "note" } else { "warn" };
+        let level = format!("{:?}", entry.severity).to_lowercase();
         let scope = if entry.scope == Scope::EveryRun { ", if every run has it" } else { "" };
         let options = match entry.strictness {
             Strictness::Lenient => "",

@@ -28,8 +28,8 @@ pub(super) struct Arguments {
     /// Write a JUnit report.
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
-    /// Fail if a property was never reached or never true, if a command or a kind of operation never succeeded, or if a
-    /// program crashed, or exited after a disk error or SIGTERM.
+    /// Fail if anything was never exercised, including `sometimes` and `reachable` properties, or if a program has exited
+    /// after a disk error or SIGTERM.
     #[arg(long)]
     fail_unreached: bool,
     /// List every counter in the summary.

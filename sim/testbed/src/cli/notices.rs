@@ -67,7 +67,8 @@ pub(super) fn lines(notices: &[Notice], has_details: bool) -> Vec<(&'static str,
         };
         hidden += group.len() - shown;
         lines.extend(group[..shown].iter().map(|notice| (id.word(level), notice.to_string())));
-        let help = Some(id.entry().help).filter(|help| has_details && !help.is_empty());
+        let help = Some(id.entry().help)
+            .filter(|help| (has_details || level == Level::Undecided) && !help.is_empty());
         lines.extend(help.map(|help| ("help", help.to_owned())));
     }
     let notes =

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser};
 use eraft_testbed_core::failure::Failure;
+use eraft_testbed_core::output;
 use eraft_testbed_core::output::Stream;
-use eraft_testbed_core::{RunResult, output};
 
 use super::{Command, artifacts, crash, inspect, paths};
 use crate::compose;
@@ -47,7 +47,7 @@ fn load(name: &str, has_details: bool) -> Result<Test, Failure> {
     let test = programs::load(name, &mut warnings);
     warnings.extend(images::take_warnings());
     let levels = test.as_ref().map(|it| it.config.warnings.clone()).unwrap_or_default();
-    if let Some(Warning { id, text }) = warnings.iter().find(|it| levels.of(it.id) == Level::Deny) {
+    if let Some(Warning { id, text }) = warnings.iter().find(|it| levels.of(it.id) >= Level::Undecided) {
         return Err(Failure::usage(format!("{text}; the test denies this warning{}", id.tag())));
     }
     print_warnings(&warnings, &levels, has_details);
@@ -108,7 +108,6 @@ impl Run {
         case.plan.continues_on_unknown = self.continue_on_unknown;
         test.show_output();
         let outcome = test.execute(&case, &Attachment::Replay { strace: self.strace, pcap: None })?;
-        outcome.settle(&mut case);
         artifacts::print_run_with(out, &case.plan, &outcome, self.details || outcome.violation.is_some())?;
         let artifact = Artifact::new(&test.config.name, self.seed, &case, &outcome);
         let directory = self.out.unwrap_or_else(paths::artifacts);
@@ -116,7 +115,7 @@ impl Run {
         let path = directory.join(artifact.file_name());
         artifact.write(&path)?;
         output::line(out, format!("  {}", paths::command("explain", &path)))?;
-        Ok(outcome.verdict().exit_code().into())
+        Ok(outcome.exit_code().into())
     }
 }
 

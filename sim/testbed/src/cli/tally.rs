@@ -50,6 +50,13 @@ pub(super) struct Tally {
     /// The states that a crash test has checked.
     #[serde(skip)]
     pub checked: Option<String>,
+    /// Whether other parts may exercise what this one has not, so that only `merge` can judge that.
+    #[serde(skip)]
+    pub is_part: bool,
+    /// Each pattern in the test's `faults`, with the kinds that it enables.
+    pub named_faults: BTreeMap<String, Vec<String>>,
+    /// Whether no other test can be meant to reach the assertions of the binary.
+    pub has_own_assertions: bool,
     /// The age of the campaign.
     pub seconds: f64,
     /// Combines the digests of all runs, including those of earlier lines of the log.
@@ -144,11 +151,11 @@ pub(super) fn conclude(
     }
     let is_incomplete = |tally: &Tally| tally.incomplete().next().is_some();
     let incomplete = tallies.iter().any(is_incomplete).then_some(Verdict::Undecided);
-    let shortfall = tallies.iter().find_map(|tally| tally.shortfall(fails_unreached));
-    if let Some(text) = &shortfall {
+    let shortfall = tallies.iter().filter_map(|tally| tally.shortfall(fails_unreached)).min();
+    if let Some((_, text)) = &shortfall {
         let _ = writeln!(std::io::stderr(), "{}", eraft_checker::internal::text::message(text));
     }
-    let missed = shortfall.map(|_| Verdict::Fail);
+    let missed = shortfall.map(|(verdict, _)| verdict);
     let verdicts = tallies.iter().flat_map(|tally| &tally.failures).map(|it| it.verdict);
     Ok(verdicts.chain(missed).chain(incomplete).map(Verdict::exit_code).min().unwrap_or(0))
 }
@@ -183,6 +190,9 @@ impl Tally {
             shrinking_runs: 0,
             gaps: Vec::new(),
             checked: None,
+            is_part: false,
+            named_faults: BTreeMap::new(),
+            has_own_assertions: false,
             seconds: 0.0,
             digest: 0,
             events: 0,
@@ -363,6 +373,8 @@ impl Tally {
         self.levels.extend(other.levels);
         self.shrinking_runs = self.shrinking_runs.saturating_add(other.shrinking_runs);
         self.gaps.extend(other.gaps);
+        self.named_faults.extend(other.named_faults);
+        self.has_own_assertions |= other.has_own_assertions;
         self.seconds = self.seconds.max(other.seconds);
         self.from_snapshots = self.from_snapshots.saturating_add(other.from_snapshots);
         self.held = [0, 1].map(|kind| self.held[kind].saturating_add(other.held[kind]));
@@ -399,25 +411,48 @@ impl Tally {
         }
     }
 
-    /// The warnings that the test does not allow.
-    fn notices(&self, fails_unreached: bool) -> Vec<Notice> {
-        // A failure cuts its run short.
-        let has_passed = self.runs > self.failures.len() as u64;
-        let kinds = self.operation_kinds.iter().filter(|(_, (_, succeeded))| has_passed && *succeeded == 0);
+    /// What the test declares and no run has exercised, each with its extent. Rare `sometimes` and `reachable` properties do not count.
+    fn unexercised(&self) -> Vec<(Warning, String)> {
+        let all_runs = || count(self.runs, "run");
+        let kinds = self.operation_kinds.iter().filter(|(_, (_, succeeded))| *succeeded == 0);
         let kinds = kinds.map(|(kind, (started, _))| {
             let text = format!("no `{kind}` has succeeded, so no result of one was checked");
             (Id::NoSuccess.with(text), count(*started, "operation"))
         });
+        let idle = self.named_faults.iter().filter(|(_, kinds)| {
+            // A short campaign may not draw every kind.
+            let is_tried = self.faults.is_empty() || kinds.iter().any(|it| self.idle_faults.contains(it));
+            is_tried && !kinds.iter().any(|it| self.faults.contains_key(it))
+        });
+        let idle = idle.map(|(pattern, _)| {
+            (Id::IdleInjection.with(format!("`{pattern}` in `faults` has never taken effect")), all_runs())
+        });
+        let missed = self.all_properties().into_iter().filter(|(name, it)| {
+            let is_own = self.has_own_assertions || self.properties.contains_key(name);
+            is_own && it.status().is_missed() && matches!(it.claim, Claim::Always | Claim::Command)
+        });
+        let missed = missed
+            .map(|(name, it)| (Id::Unreached.with(format!("`{name}`: {}", it.status().word())), all_runs()));
+        kinds.chain(idle).chain(missed).collect()
+    }
+
+    /// The warnings that the test does not allow.
+    fn notices(&self, fails_unreached: bool) -> Vec<Notice> {
+        // A failure cuts its run short.
+        let has_failed = self.failures.iter().any(|it| it.verdict == Verdict::Fail);
+        let is_whole = self.runs > 0 && !has_failed && !self.is_part;
+        let mut all = if is_whole { self.unexercised() } else { Vec::new() };
+        let has_passed = self.runs > self.failures.len() as u64 && !self.is_part;
+        all.extend(self.occurrences.counted(has_passed.then_some(self.runs)));
+        all.sort_by_key(|(warning, _)| warning.id);
         let levels = Levels { chosen: self.levels.clone(), fails_on_warnings: self.fails_on_warnings };
-        let all = kinds.chain(self.occurrences.counted(has_passed.then_some(self.runs)));
-        all.map(|(Warning { id, text }, extent)| Notice {
+        let notice = |(Warning { id, text }, extent)| Notice {
             id,
             level: levels.in_campaign(id, fails_unreached),
             text,
             extent,
-        })
-        .filter(|notice| notice.level != Level::Allow)
-        .collect()
+        };
+        all.into_iter().map(notice).filter(|notice| notice.level != Level::Allow).collect()
     }
 
     /// The warnings that are shown by default.
@@ -425,8 +460,8 @@ impl Tally {
         self.notices(fails_unreached).into_iter().filter(|notice| notice.level.is_shown(false))
     }
 
-    /// Says why the campaign fails even if no run has.
-    fn shortfall(&self, fails_unreached: bool) -> Option<String> {
+    /// Says why the campaign does not pass even if all runs have.
+    fn shortfall(&self, fails_unreached: bool) -> Option<(Verdict, String)> {
         let mut properties = self.all_properties().into_iter();
         let missed = properties.find(|(_, it)| fails_unreached && it.status().is_missed());
         let denied = self.warnings(fails_unreached).find(|it| it.level == Level::Deny);
@@ -436,8 +471,12 @@ impl Tally {
             _ => "`fail_on_warnings`",
         };
         let missed = missed.map(|(name, it)| format!("{name} ({})", it.status().word()));
-        let cause = denied.map(|it| it.text + &it.id.tag()).or(missed)?;
-        Some(format!("{} fails under {option}: {cause}", self.test))
+        if let Some(cause) = denied.map(|it| it.text + &it.id.tag()).or(missed) {
+            return Some((Verdict::Fail, format!("{} fails under {option}: {cause}", self.test)));
+        }
+        let has_failed = self.failures.iter().any(|it| it.verdict == Verdict::Fail);
+        let open = self.warnings(fails_unreached).find(|it| it.level == Level::Undecided && !has_failed)?;
+        Some((Verdict::Undecided, format!("{} is undecided: {}{}", self.test, open.text, open.id.tag())))
     }
 
     fn suite(&self, fails_unreached: bool) -> Suite {
@@ -450,9 +489,10 @@ impl Tally {
         self.incomplete().for_each(|why| suite.add_error("the campaign is complete", "incomplete", why));
         for warning in self.warnings(fails_unreached) {
             let name = format!("{}: {}", warning.id.word(warning.level), warning.text);
-            match warning.level == Level::Deny {
-                true => suite.add_failure(&name, &warning.extent),
-                false => suite.add_check(&name, Some(&warning.extent)),
+            match warning.level {
+                Level::Deny => suite.add_failure(&name, &warning.extent),
+                Level::Undecided => suite.add_error(&name, "undecided", &warning.extent),
+                _ => suite.add_check(&name, Some(&warning.extent)),
             }
         }
         for (name, property) in self.all_properties() {
@@ -494,11 +534,13 @@ impl Tally {
 
     /// The lines of the summary, without the properties that were missed.
     pub fn facts(&self, details: bool) -> Vec<(&'static str, String)> {
-        let ((started, succeeded), mut failures) = (self.operations, BTreeMap::<String, u64>::new());
-        for Failed { violation: Violation { oracle, fingerprint, .. }, .. } in &self.failures {
+        let (started, succeeded) = self.operations;
+        let [mut failures, mut undecided] = <[BTreeMap<String, u64>; 2]>::default();
+        for Failed { violation: Violation { oracle, fingerprint, .. }, verdict, .. } in &self.failures {
             // The count must not look like an argument of a command.
             let kind = if fingerprint == oracle { oracle.clone() } else { format!("`{fingerprint}`") };
-            *failures.entry(kind).or_default() += 1;
+            let counts = if *verdict == Verdict::Undecided { &mut undecided } else { &mut failures };
+            *counts.entry(kind).or_default() += 1;
         }
         let from_corpus = Some(self.runs - self.seeds()).filter(|runs| *runs > 0);
         let from_corpus = from_corpus.map_or(String::new(), |runs| format!(", and {runs} from the corpus"));
@@ -507,6 +549,7 @@ impl Tally {
             ("runs", format!("{} from seed {}{from_corpus}", self.seeds(), self.first_seed)),
             ("failures", output::counts(&failures)),
         ];
+        facts.extend((!undecided.is_empty()).then(|| ("undecided", output::counts(&undecided))));
         facts.extend(self.excused.facts(self.runs, details));
         facts.extend(self.checked.clone().map(|states| ("checked", states)));
         facts.extend(self.incomplete().map(|why| ("incomplete", why.to_owned())));

@@ -38,6 +38,10 @@ impl Stage {
         self.is_driver() || self == Self::Anytime
     }
 
+    pub fn is_final(self) -> bool {
+        matches!(self, Self::Check | Self::Eventually | Self::Finally)
+    }
+
     pub fn is_driver(self) -> bool {
         matches!(self, Self::Parallel | Self::Serial | Self::Singleton)
     }

@@ -1,5 +1,6 @@
 //! The settings of a test, from which plans are generated.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use eraft_testbed_os::stored::DiskModel;
@@ -26,6 +27,16 @@ pub enum Network {
     Datagrams,
 }
 
+/// The final reads of a test's clients.
+#[derive(Clone, Copy, Debug)]
+#[cfg_attr(not(feature = "programs"), allow(dead_code, reason = "only the models of programs have them"))]
+pub(crate) struct ReadBack {
+    /// The reads of all that an operation writes. A read can be repeated at will.
+    pub reads: fn(&serde_json::Value) -> Vec<serde_json::Value>,
+    /// The time for which each is repeated, unless the test has a recovery check.
+    pub limit: Duration,
+}
+
 /// The settings that all kinds of test have.
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
@@ -36,6 +47,8 @@ pub(crate) struct Config {
     pub has_script: bool,
     /// The patterns of the enabled faults, or `None` for the default ones.
     pub fault_patterns: Option<Vec<String>>,
+    /// Whether those are a default, and not the test's own choice.
+    pub has_default_faults: bool,
     /// The faults that every plan has.
     pub scripted_faults: Vec<Fault>,
     pub leader_label: String,
@@ -52,6 +65,8 @@ pub(crate) struct Config {
     pub retries: bool,
     /// Generates the final operations, which then go to all members in turn.
     pub final_operation: Option<Generate>,
+    /// If set, each run ends by reading everything that its operations may have written.
+    pub read_back: Option<ReadBack>,
     pub seeds: u64,
     pub warnings: Levels,
     /// The error about a name that a builder has given for a warning, and that is not an ID.
@@ -90,7 +105,7 @@ pub(crate) struct ProgramSettings {
     pub commands: Vec<Command>,
     pub invocations_max: u64,
     pub outage_max: Duration,
-    /// Whether the test sets `max_outage`, and so promises that its programs do not give up during such an outage.
+    /// Whether the test sets `max_outage`, so that a failure during an outage counts like any other.
     pub must_outlast_outages: bool,
     /// Whether workloads run during outages, if the test has chosen that.
     pub in_flight: Option<bool>,
@@ -163,6 +178,7 @@ impl Config {
             checks: Checks::default(),
             has_script: false,
             fault_patterns: None,
+            has_default_faults: false,
             scripted_faults: Vec::new(),
             leader_label: "leader".to_owned(),
             action_label: None,
@@ -175,6 +191,7 @@ impl Config {
             timeout: Duration::from_secs(1),
             retries: false,
             final_operation: None,
+            read_back: None,
             seeds: 100,
             warnings: Levels::default(),
             unknown_warning: None,
@@ -203,6 +220,16 @@ impl Config {
             ),
         };
         self.supported().filter(is_selected).collect()
+    }
+
+    /// Each pattern of faults that the test has chosen, with the IDs of its kinds. A crash test says itself what it has covered.
+    pub fn named_faults(&self) -> BTreeMap<String, Vec<String>> {
+        let patterns = self.fault_patterns.iter().flatten();
+        let kinds = |pattern| {
+            self.supported().filter(|it| it.matches(pattern)).map(|it| it.id().to_owned()).collect()
+        };
+        let patterns = patterns.filter(|_| !self.has_default_faults && !self.kind.is_crash_test());
+        patterns.map(|pattern| (pattern.clone(), kinds(pattern))).collect()
     }
 
     /// The settings of a test that has programs on several hosts, and random faults.

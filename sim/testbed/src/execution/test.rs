@@ -21,15 +21,15 @@ use crate::description::config::Config;
 use crate::description::workload::{Generate, Workload};
 use crate::execution::prepared;
 use crate::execution::workers::Workers;
-use crate::generation::{outage, start_up, swarm};
+use crate::generation::{start_up, swarm};
 use crate::lock::lock;
-use crate::plan::{Invocation, Overlap, Plan};
+use crate::plan::{Invocation, Plan};
 use crate::recording::drawing::Drawing;
 use crate::recording::observer::Observer;
 use crate::recording::outcome::{Outcome, STUCK, hide_secrets_in, violation};
 use crate::recording::{backtrace, output, story};
 use crate::rng::Rng;
-use crate::warnings::{Excuse, Id};
+use crate::warnings::Id;
 
 /// The variable that makes the test binary a worker. Its value is the name of the test.
 pub(crate) const WORKER_VARIABLE: &str = "ERAFT_TESTBED_WORKER";
@@ -37,8 +37,6 @@ pub(crate) const WORKER_VARIABLE: &str = "ERAFT_TESTBED_WORKER";
 const TIMEOUT_VARIABLE: &str = "ERAFT_TESTBED_TIMEOUT";
 /// The CPU time after which a run counts as stuck.
 const RUN_SECONDS_MAX: u32 = 60;
-const REDRAWN: &str = "a workload has given up during a long outage, so the run was drawn again without requests in flight; \
-     if the checks accept writes that were not acknowledged, set `in_flight = true` to find more bugs";
 
 /// Says who is running in a run that is stuck, and where. It gets the backtrace of this process.
 type Running = fn(&str) -> Option<String>;
@@ -165,33 +163,8 @@ impl Test {
         self.prepared.get_or_init(run).as_ref().map_err(Clone::clone)
     }
 
-    /// Runs a case in a new process. If its plan has to be [drawn again](Overlap::UnlessGivingUp), the outcome has the new plan.
+    /// Runs a case in a new process.
     pub(crate) fn execute(&self, case: &Case<Plan>, attachment: &Attachment) -> Result<Outcome, RunError> {
-        if case.plan.overlap != Overlap::UnlessGivingUp {
-            return self.execute_once(case, attachment);
-        }
-        // These act while the run lasts, so it must be known first which plan runs.
-        let is_visible = matches!(attachment, Attachment::Replay { .. } | Attachment::Inspection(_));
-        let first = self.execute_once(case, if is_visible { &Attachment::None } else { attachment })?;
-        // A failure stands. No check has started in a run that is drawn again, so no verdict is discarded.
-        if first.violation.is_some() || !first.excuses.contains_key(&Excuse::UnknownOutcome) {
-            return if is_visible { self.execute_once(case, attachment) } else { Ok(first) };
-        }
-        let mut redrawn = case.clone();
-        outage::move_after_workloads(&self.config, &mut redrawn.plan);
-        let mut outcome = self.execute_once(&redrawn, attachment)?;
-        outcome.core_seconds += first.core_seconds;
-        outcome.behavior.calls += first.behavior.calls;
-        outcome.warnings.extend(first.warnings);
-        outcome.warnings.insert(Id::UnknownOutcome.with(REDRAWN));
-        for (excuse, uses) in first.excuses {
-            *outcome.excuses.entry(excuse).or_default() += uses;
-        }
-        outcome.redrawn = Some(redrawn.plan);
-        Ok(outcome)
-    }
-
-    fn execute_once(&self, case: &Case<Plan>, attachment: &Attachment) -> Result<Outcome, RunError> {
         match self.prepare(case.plan.continues_on_unknown)? {
             Ok(None) => self.execute_with(case, attachment, None),
             Ok(Some(prepared)) => {
@@ -422,8 +395,7 @@ impl Subject for AsSubject<'_> {
             // The search reads nothing else of a candidate that passes.
             return Ok(Outcome { violation: None, ..Outcome::default() });
         }
-        // A candidate is stored as it is, so it must fail without being drawn again.
-        let outcome = self.0.execute_once(case, &Attachment::None)?;
+        let outcome = self.0.execute(case, &Attachment::None)?;
         if outcome.violation.is_none() {
             lock(&self.0.passed).insert(hash);
         }

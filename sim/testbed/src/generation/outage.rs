@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use super::aim::{self, Aim};
 use super::{start_up, swarm};
-use crate::description::commands::Stage;
 use crate::description::config::Config;
-use crate::plan::{DURATION_MAX, Fault, FaultKind, Invocation, Overlap, Plan};
+use crate::plan::{DURATION_MAX, Fault, FaultKind, Overlap, Plan};
 use crate::rng::Rng;
 
 pub(crate) const USUAL_TIMEOUT_SECONDS: [u64; 3] = [10, 60, 600];
@@ -104,27 +103,16 @@ fn insert(plan: &mut Plan, outage: &Fault) {
     plan.faults.sort_by_key(|fault| fault.at_ms);
 }
 
-/// Keeps the workloads of a plan with an outage in flight wherever the test can check their unknown outcomes.
+/// Lets the outage of a plan wait for the workloads if the test asks for that. A stored plan that has been changed so is right for any test.
 pub(crate) fn choose_overlap(config: &Config, plan: &mut Plan) {
-    let Some(settings) = config.kind.programs() else { return };
-    let has = |stage| settings.commands.iter().any(|it| it.stage == stage);
-    let has_kills = config.fault_kinds().iter().any(|it| matches!(it, FaultKind::Kill | FaultKind::Crash));
-    let can_be_killed = |it: &Invocation| has_kills && !config.nodes.is_exempt(plan, it.node);
-    // A `check` also follows workloads that were killed, by ordinary faults or for an `eventually_` command. A `finally_` command never does.
-    let expects_kills = has(Stage::Eventually) || plan.invocations.iter().all(can_be_killed);
-    let may_count_on_success = has(Stage::Finally) || (has(Stage::Check) && !expects_kills);
-    let is_safe = settings.must_outlast_outages || !may_count_on_success;
-    match settings.in_flight {
-        // A stored plan whose outage has been moved is right for any test.
-        _ if plan.overlap == Overlap::Never => {}
-        Some(false) => move_after_workloads(config, plan),
-        None if !is_safe => plan.overlap = Overlap::UnlessGivingUp,
-        Some(true) | None => plan.overlap = Overlap::Always,
+    if plan.overlap == Overlap::Always && config.kind.programs().is_some_and(|it| it.in_flight == Some(false))
+    {
+        move_after_workloads(config, plan);
     }
 }
 
 /// Moves the outage of `plan` to the end of its fault phase, where it waits for the workloads.
-pub(crate) fn move_after_workloads(config: &Config, plan: &mut Plan) {
+fn move_after_workloads(config: &Config, plan: &mut Plan) {
     let Some(outage) = plan.outage().cloned() else { return };
     // The scripted faults keep their times.
     let is_scripted = |fault: &Fault| config.scripted_faults.contains(fault);
@@ -142,21 +130,20 @@ pub(crate) fn move_after_workloads(config: &Config, plan: &mut Plan) {
 #[cfg(all(test, feature = "programs"))]
 mod tests {
     use super::*;
-    use crate::description::commands::Command;
+    use crate::description::commands::{Command, Stage};
     use crate::description::test_file;
 
-    /// The configuration and the first plan with an outage of a test whose host `user` has a workload, and commands of `stages`.
-    fn drawn(settings: &str, is_exempt: bool, stages: &[Stage]) -> (Config, Plan) {
+    /// The configuration and the first plan with an outage of a test whose host `user` has a workload.
+    fn drawn(settings: &str) -> (Config, Plan) {
         let text = format!(
-            "{settings}\n[[hosts]]\nname = 'db'\ncommand = 'db'\n[[hosts]]\nname = 'user'\nexempt = {is_exempt}\nworkload = 'w'"
+            "{settings}\n[[hosts]]\nname = 'db'\ncommand = 'db'\n[[hosts]]\nname = 'user'\nexempt = true\nworkload = 'w'"
         );
-        let command = |stage: &Stage| Command {
+        let commands = vec![Command {
             role: "user".to_owned(),
-            stage: *stage,
+            stage: Stage::Parallel,
             name: String::new(),
             template: None,
-        };
-        let commands = [Stage::Parallel].iter().chain(stages).map(command).collect();
+        }];
         let config =
             test_file::parse(&text).ok().and_then(|test| test.config("test", commands).ok()).unwrap();
         let plan = swarm::plan(&config, |_, _| None, 1);
@@ -164,32 +151,15 @@ mod tests {
     }
 
     #[test]
-    fn overlap_is_kept_wherever_the_test_can_check_unknown_outcomes() {
-        use Overlap::*;
-        use Stage::{Check, Eventually, Finally};
-        for (settings, is_exempt, stages, expected) in [
-            ("", true, &[Check][..], UnlessGivingUp),
-            ("", false, &[Finally, Eventually], UnlessGivingUp),
-            ("faults = ['node.pause']", false, &[Check], UnlessGivingUp),
-            ("", false, &[Check], Always),
-            ("", true, &[], Always),
-            ("", true, &[Check, Eventually], Always),
-            ("max_outage = '1m'", true, &[Check], Always),
-            ("in_flight = true", true, &[Check], Always),
-            ("in_flight = false", false, &[], Never),
-        ] {
-            assert_eq!(
-                drawn(settings, is_exempt, stages).1.overlap,
-                expected,
-                "{settings} {is_exempt} {stages:?}"
-            );
-        }
+    fn outage_waits_for_the_workloads_only_if_the_test_asks() {
+        let overlaps = ["", "in_flight = true", "in_flight = false"].map(|it| drawn(it).1.overlap);
+        assert_eq!(overlaps, [Overlap::Always, Overlap::Always, Overlap::Never]);
     }
 
     #[test]
     fn move_after_workloads_keeps_every_invocation_and_scripted_fault_before_the_outage() {
         let inject = "[[inject]]\nfault = 'node.kill'\nhosts = ['db']\nat = '9s'\nduration = '1s'";
-        let (config, before) = drawn(inject, true, &[Stage::Check]);
+        let (config, before) = drawn(inject);
         let mut plan = before.clone();
         move_after_workloads(&config, &mut plan);
 

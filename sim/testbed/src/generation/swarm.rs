@@ -2,6 +2,8 @@
 //!
 //! Each seed enables only a subset of the fault kinds (swarm testing), because one kind often hides the effects of another.
 
+use std::collections::BTreeMap;
+
 use super::aim::{self, Aim};
 use super::switches::{self, Delays};
 use super::{invocations, outage, start_up, writes};
@@ -248,7 +250,20 @@ fn operations(
             config.final_operation.filter(|_| is_final).map_or((generate, node), |it| (it, in_turn));
         Some(Operation { id, at_us, is_final, client, node, op: generate(rng, id)? })
     };
-    (1..).zip(starts).filter_map(operation).collect()
+    let mut operations: Vec<_> = (1..).zip(starts).filter_map(operation).collect();
+    add_read_backs(config, plan, &mut operations, rng);
+    operations
+}
+
+fn add_read_backs(config: &Config, plan: &Plan, operations: &mut Vec<Operation>, rng: &mut Rng) {
+    let Some(read_back) = config.read_back else { return };
+    let reads = operations.iter().filter(|it| !it.is_final).flat_map(|it| (read_back.reads)(&it.op));
+    let reads: BTreeMap<_, _> = reads.map(|read| (read.to_string(), read)).collect();
+    let first = operations.last().map_or(1, |it| it.id + 1);
+    for (id, op) in (first..).zip(reads.into_values()) {
+        let (client, node) = (1 + rng.below(config.clients), rng.pick(&plan.members));
+        operations.push(Operation { id, at_us: plan.latency_us, is_final: true, client, node, op });
+    }
 }
 
 fn actions(config: &Config, plan: &Plan, most: u64, rng: &mut Rng) -> Vec<Action> {

@@ -1,5 +1,5 @@
 //! The rules that let a program or a command fail without failing the run, apart from long outages.
-//! A use of one is a warning, unless the failure is the expected effect of a signal, of a slow start or of a crash test.
+//! A use of one is a note, unless the failure is the expected effect of a signal, of a slow start or of a crash test.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
@@ -8,7 +8,6 @@ use eraft_testbed_os::kernel::Host;
 
 use super::processes;
 use super::shared::Shared;
-use super::warnings::is_crash;
 use crate::recording::observer::Observer;
 use crate::warnings::{Excuse, Id};
 
@@ -22,10 +21,8 @@ pub(crate) fn is_terminated(status: ExitStatus) -> bool {
 /// Ends the sentence about an exit that `excuse` permits.
 fn reason(excuse: Excuse) -> &'static str {
     match excuse {
-        Excuse::DiskError | Excuse::Checked => "after an injected disk error",
+        Excuse::DiskError => "after an injected disk error",
         Excuse::Shutdown => "during its shutdown",
-        Excuse::NotReady => "and was repeated",
-        Excuse::Eventually => "and was killed for the `eventually_` command",
         _ => "and was restarted",
     }
 }
@@ -37,7 +34,7 @@ impl Shared {
         self.is_terminating(host).then_some(Excuse::Shutdown).or(disk_error)
     }
 
-    /// Reports that `who` has ended with `status`, which `excuse` permits. A crash has a warning of its own.
+    /// Reports that `who` has ended with `status`, which `excuse` permits. No excuse covers a crash.
     pub fn excuse_exit(
         &self,
         observer: &mut Observer,
@@ -47,29 +44,20 @@ impl Shared {
         excuse: Excuse,
     ) {
         let text = format!("{who} {}", processes::describe(status));
-        let obeys_sigterm = is_terminated(status);
+        let has_crashed = self.has_crashed(host, status);
         match excuse {
-            // `check_exit` has warned of a crash during a shutdown.
-            _ if status.success() || (self.is_terminating(host) && (obeys_sigterm || is_crash(status))) => {}
-            _ if is_crash(status) => self.warn_of_excuse(
-                observer,
-                host,
-                Id::ExcusedCrash,
-                excuse,
-                &format!("{text} {}", reason(excuse)),
-            ),
-            Excuse::NotReady | Excuse::ChildKilled | Excuse::Checked => observer.excuse(excuse),
+            // `check_exit` has reported a crash during a shutdown.
+            _ if status.success()
+                || (self.is_terminating(host) && (is_terminated(status) || has_crashed)) => {}
+            _ if has_crashed => self.warn(observer, host, Id::ExcusedCrash, &text),
+            Excuse::NotReady | Excuse::ChildKilled => observer.excuse(excuse),
             _ => self.excuse(observer, host, &text, excuse),
         }
     }
 
     /// Reports a failure that `excuse` permits.
     pub fn excuse(&self, observer: &mut Observer, host: Host, failure: &str, excuse: Excuse) {
-        let id = match excuse {
-            Excuse::Restart => Id::Restarted,
-            Excuse::Eventually => Id::LateWorkload,
-            _ => Id::ExcusedExit,
-        };
+        let id = if excuse == Excuse::Restart { Id::Restarted } else { Id::ExcusedExit };
         self.warn_of_excuse(observer, host, id, excuse, &format!("excused: {failure} {}", reason(excuse)));
     }
 

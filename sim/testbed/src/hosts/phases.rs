@@ -123,7 +123,11 @@ impl<S: Supervisor> Driver<'_, S> {
         let mut end = origin + clients::calm_end(config, plan) + delay;
         let limit = end
             + (2 * self.shared.nodes.len() as u64 + 10) * (config.timeout.as_nanos() as u64 + SLICE)
-            + config.checks.recovery.map_or(0, |period| period.as_nanos() as u64);
+            + config
+                .checks
+                .recovery
+                .or(config.read_back.map(|it| it.limit))
+                .map_or(0, |period| period.as_nanos() as u64);
         while self.run_until(end)? && !lock(&sessions.clients).are_done() {
             end += SLICE;
             if end > limit {

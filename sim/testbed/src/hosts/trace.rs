@@ -14,7 +14,7 @@ use crate::recording::behavior::Activity;
 use crate::recording::observer::Observer;
 use crate::recording::outcome::Taken;
 use crate::recording::output;
-use crate::warnings::{Excuse, Id};
+use crate::warnings::Id;
 
 /// The stream of output for system calls, whose lines must not join an incomplete one of the program.
 const CALLS: i32 = 3;
@@ -54,6 +54,7 @@ impl Shared {
             }
             Event::Stopped(..)
             | Event::FileUsed(..)
+            | Event::Received(_)
             | Event::Reported(..)
             | Event::Exhausted(..)
             | Event::SdkLoaded => {}
@@ -61,10 +62,7 @@ impl Shared {
                 output::write(&self.lane(host), now, CALLS, format!("{line}\n").as_bytes())
             }
             Event::Absent(ref call) => observer.warn(Id::AbsentFeature.with(call)),
-            Event::Unknown(ref call) => {
-                observer.warn(Id::UnknownCall.with(call));
-                observer.excuse(Excuse::UnknownCall);
-            }
+            Event::Unknown(ref call) => observer.warn(Id::UnknownCall.with(call)),
             Event::DiskFull(host) => {
                 self.warn(observer, host, Id::DiskFull, "the disk is full; raise `disk_size`")
             }

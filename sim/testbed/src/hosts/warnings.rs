@@ -1,4 +1,4 @@
-//! The signs of trouble that no oracle of a test looks at. They are warnings, unless the test makes them failures.
+//! The crashes and exits that no oracle of a test looks at.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
@@ -13,6 +13,8 @@ use crate::warnings::Id;
 /// `SIGILL`, `SIGTRAP`, `SIGABRT`, `SIGBUS`, `SIGFPE` and `SIGSEGV`. Other signals come from outside a program.
 const CRASHES: [i32; 6] = [4, 5, 6, 7, 8, 11];
 
+const SIGABRT: i32 = 6;
+
 pub(crate) fn is_crash(status: ExitStatus) -> bool {
     status.signal().is_some_and(|signal| CRASHES.contains(&signal))
 }
@@ -22,7 +24,12 @@ impl Shared {
         observer.warn_of(self.node(host), id.with(format!("{}: {text}", self.lane(host))));
     }
 
-    /// Warns of an end that would otherwise go unnoticed.
+    /// Whether `status` is a crash. Some programs abort on purpose after a failed write or sync, which is an exit like any other.
+    pub fn has_crashed(&self, host: Host, status: ExitStatus) -> bool {
+        is_crash(status) && !(status.signal() == Some(SIGABRT) && self.has_disk_error(host))
+    }
+
+    /// Reports an end that would otherwise go unnoticed.
     pub fn check_exit(
         &self,
         observer: &mut Observer,
@@ -30,23 +37,19 @@ impl Shared {
         Exit { name, started_as, status, origin }: &Exit,
     ) {
         let name = started_as.as_ref().unwrap_or(name);
-        let (has_crashed, how) = (is_crash(*status), processes::describe(*status));
-        let has_error = status.code().is_some_and(|code| code != 0);
-        let (id, excuse, text) = match (origin, self.excuse_of(host)) {
+        let (has_crashed, how) = (self.has_crashed(host, *status), processes::describe(*status));
+        let has_error = is_crash(*status) || status.code().is_some_and(|code| code != 0);
+        let (id, text) = match (origin, self.excuse_of(host)) {
             (_, Some(Excuse::Shutdown)) if has_crashed => {
-                (Id::ShutdownCrash, Excuse::Shutdown, format!("{name} {how} during its shutdown"))
+                (Id::ShutdownCrash, format!("{name} {how} during its shutdown"))
             }
             (Origin::Daemon, Some(excuse)) if has_error => {
                 return self.excuse_exit(observer, host, &format!("the daemon {name}"), *status, excuse);
             }
-            (Origin::Daemon, _) if has_crashed || has_error => {
-                (Id::DaemonExit, Excuse::DaemonExit, format!("the daemon {name} {how}"))
-            }
-            (Origin::Child, _) if has_crashed => {
-                (Id::ChildCrash, Excuse::ChildCrash, format!("the child process {name} {how}"))
-            }
+            (Origin::Daemon, _) if has_error => (Id::DaemonExit, format!("the daemon {name} {how}")),
+            (Origin::Child, _) if has_crashed => (Id::ChildCrash, format!("the child process {name} {how}")),
             _ => return,
         };
-        self.warn_of_excuse(observer, host, id, excuse, &text);
+        self.warn(observer, host, id, &text);
     }
 }

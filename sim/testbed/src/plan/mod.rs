@@ -97,11 +97,10 @@ pub(crate) struct Plan {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Overlap {
-    /// They do, and the checks decide, also after a workload has given up.
+    /// They do. Release 0.1.8 stored the other name for a test without `in_flight`.
     #[default]
+    #[serde(alias = "unless_giving_up")]
     Always,
-    /// They do. If one gives up, the checks do not start, and the plan is drawn again with [`Self::Never`].
-    UnlessGivingUp,
     /// The outage is the last fault, and waits until all workloads have ended.
     Never,
 }

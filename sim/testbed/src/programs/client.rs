@@ -19,8 +19,8 @@ use crate::plan::RequestId;
 /// A message quotes at most this many characters of a line.
 const QUOTED_MAX: usize = 200;
 
-/// The operations that wait for their replies.
-pub(super) struct Waiting<T>(Mutex<BTreeMap<RequestId, oneshot::Sender<T>>>);
+/// The operations that wait for their replies. Each has one sender for each attempt that has had no reply.
+pub(super) struct Waiting<T>(Mutex<BTreeMap<RequestId, Vec<oneshot::Sender<T>>>>);
 
 impl<T> Waiting<T> {
     pub fn new() -> Arc<Self> {
@@ -29,13 +29,14 @@ impl<T> Waiting<T> {
 
     pub fn add(&self, id: RequestId) -> oneshot::Receiver<T> {
         let (sender, receiver) = oneshot::channel();
-        lock(&self.0).insert(id, sender);
+        lock(&self.0).entry(id).or_default().push(sender);
         receiver
     }
 
-    /// Returns false if no such operation has been sent, or if it has had a reply. One that has timed out ignores its reply.
+    /// Passes a reply to the latest attempt. Returns false if no such operation has been sent, or if all its attempts have had a
+    /// reply. One that has timed out ignores its reply.
     pub fn reply(&self, id: RequestId, reply: T) -> bool {
-        let sender = lock(&self.0).remove(&id);
+        let sender = lock(&self.0).get_mut(&id).and_then(Vec::pop);
         sender.map(|sender| sender.send(reply)).is_some()
     }
 }
@@ -102,10 +103,10 @@ pub(super) async fn run<M: Model>(client: Client<M>, run: Arc<Run>) -> Result<()
                 return violate(&run.shared, "clients", &text);
             }
             let Ok(status) = child.wait() else { return };
-            if !run.may_have_given_up(kernel::now(), status) {
+            if !run.fails_during_outage(kernel::now(), status) {
                 return violate(&run.shared, "exit", &launch.describe_exit(&run, status));
             }
-            launch.warn_of_giving_up(&run, host, status, "");
+            launch.report_exit_in_outage(&run, host, status, "");
             backoff.note_exit(started_at, true);
             std::thread::sleep(RESTART_DELAY);
             while backoff.is_pending(&run) {

@@ -28,7 +28,7 @@ use crate::recording::observer::{Observer, WORLD};
 use crate::recording::outcome::Outcome;
 use crate::recording::threads::SWITCHES_MAX;
 use crate::rng::Rng;
-use crate::warnings::rules;
+use crate::warnings::{Id, rules};
 
 /// Runs a case, and returns the observer with its results. `client` makes the main function of the clients.
 pub(super) fn run<W: Workload>(
@@ -80,6 +80,11 @@ pub(super) fn run<W: Workload>(
     let mut observer = driver.finish(kernel::now())?;
     driver.supervisor.run.read_last_statements(&mut observer);
     lock(&sessions.clients).finish(&mut observer);
+    if lock(&sessions.clients).ends_without_answer() {
+        let text = "no operation has succeeded after the faults, so the data may be unreadable";
+        let edit = "set `recovers_within` to the time that the programs may need, such as \"30s\"";
+        observer.doubt(WORLD, "", Id::NoSuccess.with(text), edit);
+    }
     driver.judge(&mut observer);
     driver.record_load(&mut observer.outcome, start_up_calls);
     Ok(observer)
@@ -202,14 +207,17 @@ impl<'a> Driver<'a, Programs<'a>> {
         }
         let (mut checks, plan) = (Vec::new(), self.plan);
         self.run_commands(|runner, kernel| checks = runner.end_workloads(kernel, plan))?;
-        // Only now have all workloads ended.
-        if self.defers_checks() {
-            checks.clear();
-        }
-        // A repeated workload could write lost data again, so it follows the checks.
-        checks.extend(self.supervisor.runner.iter().flat_map(Runner::workloads_to_repeat));
-        if !checks.is_empty() {
+        let runner = self.supervisor.runner.as_ref();
+        let (mut health, workloads) =
+            runner.map(|it| (it.health_checks(), it.final_workloads(plan))).unwrap_or_default();
+        if !(health.is_empty() && workloads.is_empty() && checks.is_empty()) {
             self.await_servers()?;
+        }
+        if !workloads.is_empty() {
+            self.run_commands(|runner, _| runner.enqueue(health.drain(..)))?;
+            self.run_commands(|runner, _| runner.invoke(&workloads))?;
+            // The checks get as much time after these workloads as after the others.
+            self.run_until(kernel::now() + self.config.calm_phase().as_nanos() as u64)?;
         }
         let operations = self.shared.observe(|observer| observer.outcome.disk_operations);
         let (limit_ms, began) = (plan.crash.as_ref().map_or(0, |it| it.check_limit_ms), kernel::now());
@@ -217,7 +225,7 @@ impl<'a> Driver<'a, Programs<'a>> {
             if limit_ms > 0 {
                 runner.set_timeout(Duration::from_millis(limit_ms).min(DURATION_MAX));
             }
-            runner.enqueue(checks)
+            runner.enqueue(health.into_iter().chain(checks))
         })?;
         self.shared.observe(|observer| {
             observer.outcome.disk_operations = operations;
@@ -246,14 +254,12 @@ impl<'a> Driver<'a, Programs<'a>> {
         let (run, nodes) = (self.supervisor.run.clone(), self.shared.nodes.len());
         require_an_answer(observer);
         rules::of_run(&self.facts(&observer.outcome)).into_iter().for_each(|warning| observer.warn(warning));
-        self.warn_of_restart_loops(observer);
         self.check_lookups(observer);
         for host in 0..nodes {
             self.shared.record_data(observer, host, "mapped", || self.kernel.hash_stores(host));
         }
         self.add_hints(observer);
-        self.add_unknown_outcome_hint(observer);
-        if observer.has_failed() || observer.wants_output {
+        if observer.has_finding() || observer.wants_output {
             let holds = observer.outcome.switches.iter_mut().rev().filter(|it| it.place.is_some());
             let texts = self.kernel.describe_holds(SWITCHES_MAX).into_iter().rev();
             holds.zip(texts).for_each(|(hold, text)| hold.call = text);

@@ -23,19 +23,24 @@ fn is_frame(line: &str) -> bool {
 
 /// The last bytes of an output.
 #[derive(Default)]
-pub(super) struct Tail(Vec<u8>);
+pub(super) struct Tail {
+    bytes: Vec<u8>,
+    /// Whether the command has received data from the network since its last words.
+    pub is_outdated: bool,
+}
 
 impl Tail {
     pub fn add(&mut self, bytes: &[u8]) {
-        self.0.extend(&bytes[bytes.len().saturating_sub(TAIL_BYTES)..]);
-        if self.0.len() > 2 * TAIL_BYTES {
-            self.0.drain(..self.0.len() - TAIL_BYTES);
+        self.is_outdated &= !bytes.iter().any(u8::is_ascii_alphanumeric);
+        self.bytes.extend(&bytes[bytes.len().saturating_sub(TAIL_BYTES)..]);
+        if self.bytes.len() > 2 * TAIL_BYTES {
+            self.bytes.drain(..self.bytes.len() - TAIL_BYTES);
         }
     }
 
     /// The lines that say something. With `skips_stacks`, they end where a final stack trace begins.
     pub fn lines(&self, skips_stacks: bool) -> Vec<String> {
-        let text = String::from_utf8_lossy(&self.0);
+        let text = String::from_utf8_lossy(&self.bytes);
         let mut lines: Vec<&str> = text
             .lines()
             .filter(|line| line.contains(char::is_alphanumeric) && !is_sdk_banner(line))
@@ -73,7 +78,7 @@ impl Tail {
 
     /// Names the function in which a Go program has panicked, if it has.
     fn go_panic(&self) -> Option<String> {
-        let text = String::from_utf8_lossy(&self.0);
+        let text = String::from_utf8_lossy(&self.bytes);
         let stack =
             text.lines().skip_while(|line| !(line.starts_with("goroutine ") && line.ends_with("[running]:")));
         // Each function is followed by an indented line with its file.

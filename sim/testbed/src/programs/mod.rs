@@ -7,6 +7,7 @@ mod crash_points;
 mod crash_watch;
 mod engine;
 mod facts;
+mod giving_up;
 mod hangs;
 mod hints;
 mod inbox;
@@ -132,7 +133,8 @@ fn with_clients<W: Workload>(
     Test::new::<W>(config, move |job, observer| engine::run(job, &installation, client, observer))
 }
 
-fn with_model<M: Model>(config: Config, installation: Installation) -> Test {
+fn with_model<M: Model>(mut config: Config, installation: Installation) -> Test {
+    config.read_back = models::read_back::<M>(&installation.test);
     with_clients::<M>(config, installation, |run| erased(move |client| client::run(client, run.clone())))
 }
 

@@ -4,6 +4,8 @@ use eraft_checker::models::register::{self, Register};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::description::config::ReadBack;
+use crate::description::programs::ProgramTest;
 use crate::description::workload::{Checked, History, Workload};
 use crate::description::workloads::{
     ListOp, Lists, MicroOp, RegisterOp, RegisterRet, Registers, TransactionSettings, Transactions,
@@ -18,6 +20,16 @@ pub(super) trait Model: Workload {
 
     /// Reads the value of an operation that has succeeded. An error describes the values that it can have.
     fn result(op: &Self::Op, value: &Value) -> Result<Self::Ret, &'static str>;
+
+    /// The reads of all that `op` writes.
+    fn reads_of(op: &Self::Op) -> Vec<Self::Op>;
+}
+
+/// Makes the runs of a test end with reads of all that was written.
+pub(super) fn read_back<M: Model>(test: &ProgramTest) -> Option<ReadBack> {
+    let reads =
+        |op: &Value| M::Op::deserialize(op).iter().flat_map(M::reads_of).map(|read| json!(read)).collect();
+    Some(ReadBack { reads, limit: test.command_timeout() })
 }
 
 /// Many stores return only strings.
@@ -40,6 +52,10 @@ pub(super) fn register(value: &Value) -> Result<Option<u64>, &'static str> {
 }
 
 impl Model for Registers {
+    fn reads_of(op: &RegisterOp) -> Vec<RegisterOp> {
+        if let RegisterOp::Write { key, .. } = *op { vec![RegisterOp::Read { key }] } else { Vec::new() }
+    }
+
     fn request(op: &RegisterOp) -> Value {
         match op {
             RegisterOp::Read { key } => json!({"f": "read", "key": key}),
@@ -57,6 +73,10 @@ impl Model for Registers {
 }
 
 impl Model for Lists {
+    fn reads_of(op: &ListOp) -> Vec<ListOp> {
+        if let ListOp::Append { key, .. } = *op { vec![ListOp::Read { key }] } else { Vec::new() }
+    }
+
     fn request(op: &ListOp) -> Value {
         match op {
             ListOp::Read { key } => json!({"f": "read", "key": key}),
@@ -82,6 +102,14 @@ fn with_numbers(value: &Value) -> Value {
 }
 
 impl<S: TransactionSettings> Model for Transactions<S> {
+    fn reads_of(ops: &Vec<MicroOp>) -> Vec<Vec<MicroOp>> {
+        let read = |op: &MicroOp| match *op {
+            MicroOp::Append(key, _) | MicroOp::Write(key, _) => Some(vec![MicroOp::Read(key, None)]),
+            _ => None,
+        };
+        ops.iter().filter_map(read).collect()
+    }
+
     fn request(ops: &Vec<MicroOp>) -> Value {
         json!({"f": "txn", "value": ops})
     }
@@ -155,6 +183,13 @@ impl Workload for CasRegisters {
 }
 
 impl Model for CasRegisters {
+    fn reads_of(op: &CasOp) -> Vec<CasOp> {
+        match *op {
+            CasOp::Write { key, .. } | CasOp::Cas { key, .. } => vec![CasOp::Read { key }],
+            CasOp::Read { .. } => Vec::new(),
+        }
+    }
+
     fn request(op: &CasOp) -> Value {
         match *op {
             CasOp::Read { key } => Registers::request(&RegisterOp::Read { key }),

@@ -72,6 +72,11 @@ impl<O: Object> Workload for Linearizable<O> {
 }
 
 impl<O: Object> Model for Linearizable<O> {
+    fn reads_of(op: &Op) -> Vec<Op> {
+        // A dequeue is no read: if its outcome is unknown, it cannot be repeated.
+        if let Op::Add { .. } | Op::Transfer { .. } = op { vec![Op::Read] } else { Vec::new() }
+    }
+
     fn request(op: &Op) -> Value {
         json!(op)
     }

@@ -3,41 +3,21 @@
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use eraft_testbed_os::kernel::{self, Host};
+use eraft_testbed_os::kernel;
 
-use super::periods::{START_TIME, WAIT_MIN};
+use super::periods::START_TIME;
 use super::run::Run;
-use crate::hosts::{Excuse, is_crash};
+use crate::hosts::is_crash;
 use crate::lock::lock;
-use crate::warnings::Id;
 
 /// The shortest pause before a restart. A longer one is checked at this interval.
 pub(super) const RESTART_DELAY: Duration = Duration::from_millis(200);
 
 impl Run {
-    /// Whether `status` may only mean that work has given up on a long outage. A main program's work has `began` now.
-    pub(super) fn may_have_given_up(&self, began: u64, status: ExitStatus) -> bool {
+    /// Whether `status` is an error that a long outage may have caused. A main program's work has `began` now.
+    pub(super) fn fails_during_outage(&self, began: u64, status: ExitStatus) -> bool {
         let has_failed = !status.success() && !is_crash(status);
-        has_failed && lock(&self.inbox).periods.excuse(began, kernel::now())
-    }
-
-    /// Whether a command that `began` at some time and has just failed can have run out of patience.
-    ///
-    /// A command that fails immediately would fail in a short fault too, so it has probably seen a wrong result. That does not hold
-    /// once a program has exited, as a proxy may in a long outage, and refuses connections until its restart.
-    pub(super) fn may_have_waited(&self, began: u64) -> bool {
-        let has_lost_program = self.shared.observe(|observer| {
-            [Excuse::StaysDown, Excuse::Restart].iter().any(|it| observer.outcome.excuses.contains_key(it))
-        });
-        kernel::now() - began >= WAIT_MIN || has_lost_program
-    }
-
-    /// Reports that a command has given up. `failure` says how it has ended, and `tail` quotes its output.
-    pub(super) fn warn_of_command_giving_up(&self, host: Host, began: u64, failure: &str, tail: &str) {
-        let id = lock(&self.inbox).periods.warning_about(began, kernel::now());
-        let when = if id == Id::GaveUp { "during" } else { "during or soon after" };
-        let text = format!("{failure} {when} a long outage{tail}");
-        self.shared.observe(|observer| self.shared.warn_of_excuse(observer, host, id, Excuse::GaveUp, &text));
+        has_failed && lock(&self.inbox).periods.meets_outage(began, kernel::now())
     }
 }
 

@@ -2,21 +2,17 @@
 
 use crate::description::config::Config;
 use crate::plan::{MS, Plan};
-use crate::warnings::Id;
 
 /// The time after which Docker considers a start successful.
 pub(super) const START_TIME: u64 = 10_000 * MS;
 /// The longest pause between two attempts, as in Docker.
 pub(super) const PAUSE_MAX: u64 = 60_000 * MS;
-/// A command that has run for this long has waited for something.
-pub(super) const WAIT_MIN: u64 = 1_000 * MS;
 
 /// The times are in nanoseconds. All are zero until the plan begins, and in crash tests.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Periods {
     /// From this time on, the run has had faults for longer than the test has asked for.
     outage_from: Option<u64>,
-    outage_end: u64,
     calm_from: u64,
     calm_length: u64,
 }
@@ -31,13 +27,12 @@ impl Periods {
             plan.waiting_outage().map_or(config.longest_phase_ms(), |it| plan.faults[it].at_ms);
         Self {
             outage_from: is_unasked.then(|| origin + usual_end_ms * MS),
-            outage_end: plan.outage().map_or(0, |it| origin + (it.at_ms + it.duration_ms) * MS),
             calm_from: origin + plan.fault_phase_ms * MS,
             calm_length: config.calm_phase().as_nanos() as u64,
         }
     }
 
-    /// Notes that the outage waits for the workloads. Until it begins, it excuses nothing.
+    /// Notes that the outage waits for the workloads. Until it begins, it explains nothing.
     pub fn await_outage(&mut self) {
         self.outage_from = None;
     }
@@ -47,15 +42,14 @@ impl Periods {
         self.calm_from += if self.calm_from > 0 { delay } else { 0 };
     }
 
-    /// Whether work that has begun at `began` and has failed at `now` may have given up on an outage.
-    pub fn excuse(&self, began: u64, now: u64) -> bool {
-        self.outage_from.is_some_and(|from| now > from) && began < self.calm_from + self.calm_length
+    /// Whether the programs may not have recovered from the faults at a time.
+    pub fn precedes_recovery(&self, time: u64) -> bool {
+        time < self.calm_from + self.calm_length
     }
 
-    /// The warning about a command that is excused. Only one that has waited for the outage's end has clearly given up. Any other
-    /// may have seen a wrong result.
-    pub fn warning_about(&self, began: u64, now: u64) -> Id {
-        if now <= self.outage_end && now - began >= WAIT_MIN { Id::GaveUp } else { Id::OutageError }
+    /// Whether work that has begun at `began` and has failed at `now` has met more than the ordinary faults.
+    pub fn meets_outage(&self, began: u64, now: u64) -> bool {
+        self.outage_from.is_some_and(|from| now > from) && self.precedes_recovery(began)
     }
 
     /// The time until which a program waits that has exited at `exited_at`, and has been failing since `since`.
@@ -71,27 +65,15 @@ mod tests {
     use super::*;
 
     const SECOND: u64 = 1_000 * MS;
-    const PERIODS: Periods = Periods {
-        outage_from: Some(5 * SECOND),
-        outage_end: 350 * SECOND,
-        calm_from: 700 * SECOND,
-        calm_length: SECOND,
-    };
+    const PERIODS: Periods =
+        Periods { outage_from: Some(5 * SECOND), calm_from: 700 * SECOND, calm_length: SECOND };
 
     #[test]
     #[ignore = "slower"]
-    fn giving_up_is_excused_between_the_usual_fault_phase_and_the_checks() {
-        let excuses = |(began, now)| PERIODS.excuse(began * SECOND, now * SECOND);
-        assert_eq!([(1, 4), (1, 6), (699, 730), (702, 703)].map(excuses), [false, true, true, false]);
-        assert!(!Periods { outage_from: None, ..PERIODS }.excuse(SECOND, 6 * SECOND));
-    }
-
-    #[test]
-    #[ignore = "slower"]
-    fn only_a_command_that_has_waited_in_the_outage_is_a_note() {
-        let ids = [(10, 40), (10, 10), (340, 351)]
-            .map(|(began, now)| PERIODS.warning_about(began * SECOND, now * SECOND));
-        assert_eq!(ids, [Id::GaveUp, Id::OutageError, Id::OutageError]);
+    fn outage_is_met_between_the_usual_fault_phase_and_the_checks() {
+        let meets = |(began, now)| PERIODS.meets_outage(began * SECOND, now * SECOND);
+        assert_eq!([(1, 4), (1, 6), (699, 730), (702, 703)].map(meets), [false, true, true, false]);
+        assert!(!Periods { outage_from: None, ..PERIODS }.meets_outage(SECOND, 6 * SECOND));
     }
 
     #[test]

@@ -127,7 +127,7 @@ impl Launch {
             let is_expected = has_policy || was_early;
             let is_child_killed = run.passes_on_kill(host, started_at, status);
             let has_given_up = !(is_expected || is_child_killed || run.shared.excuse_of(host).is_some())
-                && run.may_have_given_up(kernel::now(), status);
+                && run.fails_during_outage(kernel::now(), status);
             let restarts = is_expected || is_child_killed || has_given_up;
             if !is_terminating && !restarts && !status.success() {
                 // The error quotes the program, which is no longer being restarted.
@@ -139,7 +139,7 @@ impl Launch {
             let text = format!("has run {}, which {}", self.arguments[0], processes::describe(status));
             node.shared.observe(|observer| observer.note(node.id(), "note", &text));
             if has_given_up {
-                self.warn_of_giving_up(&run, host, status, &limit.remark());
+                self.report_exit_in_outage(&run, host, status, &limit.remark());
             } else {
                 let excuse = if is_expected { Excuse::Restart } else { Excuse::ChildKilled };
                 self.excuse(&run, host, status, Some(if is_terminating { Excuse::Shutdown } else { excuse }));
@@ -178,16 +178,22 @@ impl Launch {
         }
     }
 
-    /// Reports that the main program of `host` has exited during a long outage, and is started again.
-    pub fn warn_of_giving_up(&self, run: &Run, host: Host, status: ExitStatus, remark: &str) {
+    /// Reports that the main program of `host` has exited during a long outage. It is started again, so that the checks can run.
+    pub fn report_exit_in_outage(&self, run: &Run, host: Host, status: ExitStatus, remark: &str) {
         let (program, how) = (&self.arguments[0], processes::describe(status));
         let text = format!(
-            "{program} {how} during a long outage, and stays down unless something restarts it{}{remark}",
+            "{}: {program} {how} during a long outage, and stays down unless something restarts it{}{remark}",
+            run.shared.lane(host),
             run.quote_last_attempt(host)
         );
-        run.shared.observe(|observer| {
-            run.shared.warn_of_excuse(observer, host, Id::StaysDown, Excuse::StaysDown, &text)
-        });
+        let fix = if host < run.shared.nodes.len() {
+            "if something does, set `restart` to \"always\" for this host"
+        } else {
+            "a client should print an `info` result and continue"
+        };
+        let edit = format!("{fix}; to make this exit a failure, set `warnings.stays-down` to \"deny\"");
+        let (node, warning) = (run.shared.node(host), Id::StaysDown.with(text));
+        run.shared.observe(|observer| observer.doubt(node, "", warning, &edit));
     }
 
     /// Returns the shortest time until the next start.

@@ -14,7 +14,6 @@ use crate::execution::test::seconds_max;
 use crate::hosts::Driver;
 use crate::lock::lock;
 use crate::plan::MS;
-use crate::recording::observer::Observer;
 use crate::warnings::{Excuse, Id};
 
 /// A restart loop has at least this many failures in a row.
@@ -24,8 +23,7 @@ const RECOVERY: (u64, u64) = (START_TIME, 150_000 * MS);
 /// The longest time for which the checks wait until a restarted server listens again.
 const LISTEN_WAIT: u64 = 30_000 * MS;
 const POLL: u64 = 200 * MS;
-const RECYCLING_HINT: &str =
-    "; if it is recycled on purpose, let it exit with status 0, or add a `check` of its work";
+const RECYCLING_HINT: &str = "if it is recycled on purpose, let it exit with status 0";
 
 /// How long a run waits for a service whose start fails slowly, given the test's `command_timeout`.
 ///
@@ -143,9 +141,12 @@ impl Driver<'_, Programs<'_>> {
                 failing.iter().filter(|(host, it)| is_recycled(**host, it) && !it.was_terminated);
             for (host, FailedStarts { exit, .. }) in unexplained {
                 let text = format!(
-                    "{exit} after each long run, although the checks pass; if it is recycled on purpose, let it exit with status 0"
+                    "{}: {exit} after each long run, although the checks pass",
+                    self.shared.lane(*host)
                 );
-                self.shared.observe(|observer| self.shared.warn(observer, *host, Id::PeriodicExit, &text));
+                let (node, warning) = (self.shared.node(*host), Id::PeriodicExit.with(text));
+                let edit = format!("{RECYCLING_HINT}; otherwise set `warnings.periodic-exit` to \"deny\"");
+                self.shared.observe(|observer| observer.doubt(node, "", warning, &edit));
             }
             let failing_count = failing.len();
             failing.retain(|host, it| !is_recycled(*host, it));
@@ -159,7 +160,11 @@ impl Driver<'_, Programs<'_>> {
                     it.exit,
                     it.quote,
                     self.slow_dependency_hint(*host).unwrap_or_default(),
-                    if !run.is_crash_test() && it.long_runs >= LOOP_FAILURES { RECYCLING_HINT } else { "" }
+                    if !run.is_crash_test() && it.long_runs >= LOOP_FAILURES {
+                        format!("; {RECYCLING_HINT}")
+                    } else {
+                        String::new()
+                    }
                 );
                 self.violate(*host, "exit", "restart loop", &text);
                 self.supervisor.reported_loop = Some(*host);
@@ -189,22 +194,5 @@ impl Driver<'_, Programs<'_>> {
             "; {} is not listening yet, so if it starts slowly, give it a health check or raise `command_timeout`",
             self.shared.lane(slow)
         ))
-    }
-
-    /// Warns of each program that has kept failing since the faults ended, in a run that has not awaited its restarts.
-    pub(super) fn warn_of_restart_loops(&self, observer: &mut Observer) {
-        let run = &self.supervisor.run;
-        if lock(&run.inbox).restarts_awaited_since.is_some() {
-            return;
-        }
-        for (host, it @ FailedStarts { times, exit, quote, .. }) in
-            lock(&run.failed_starts).iter().filter(|(_, it)| it.times.len() >= LOOP_FAILURES)
-        {
-            // A program that has outlived all of its earlier attempts has recovered.
-            let last = times[times.len() - 1];
-            if last >= observer.fault_phase.end && observer.now - last <= 2 * it.longest_period() {
-                self.shared.warn(observer, *host, Id::RestartLoop, &format!("restart loop: {exit}{quote}"));
-            }
-        }
     }
 }

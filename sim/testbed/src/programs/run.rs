@@ -181,6 +181,9 @@ impl Run {
             Event::Output(_, stream, bytes) if stream >= FIRST_LABEL as i32 => {
                 lock(&self.inbox).tails.get_mut(&(stream as u32)).into_iter().for_each(|tail| tail.add(bytes))
             }
+            Event::Received(label) => {
+                lock(&self.inbox).tails.entry(label).and_modify(|tail| tail.is_outdated = true);
+            }
             Event::Output(host, stream, bytes) => self.read_output(observer, host, stream, bytes),
             Event::Reported(host, description, bytes) => {
                 self.read_statements(observer, host, description, bytes);

@@ -1,10 +1,11 @@
 //! Starts the commands of a test when they are due, and checks how they end.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::giving_up::Declarations;
 use super::hangs;
 use super::inbox::FIRST_LABEL;
 use super::lines::Tail;
@@ -13,7 +14,7 @@ use crate::description::commands::{Command, Stage};
 use crate::description::config::ProgramSettings;
 use crate::description::programs::containers::Condition;
 use crate::execution::prepared::{self, Tree};
-use crate::hosts::{Excuse, Shared, Start, processes};
+use crate::hosts::{Excuse, Shared, Start, is_crash, processes};
 use crate::lock::lock;
 use crate::plan::{INVOCATIONS_MAX, MS, Plan};
 use crate::recording::observer::WORLD;
@@ -24,8 +25,6 @@ use eraft_testbed_os::kernel::{self, Host, Kernel};
 
 /// The range of the pause between two attempts, which grows with the time since the first.
 const RETRY_DELAY: (u64, u64) = (20 * MS, 1_000 * MS);
-const TOO_QUICK_TO_GIVE_UP: &str = "a long outage does not excuse this, because the command has not waited for anything; \
-     if it may fail then, handle the error, or set `in_flight = false`";
 const PREPARED_BYTES_MAX: usize = 1 << 30;
 
 enum Step {
@@ -54,9 +53,9 @@ struct Queue {
 struct Running {
     host: Host,
     command: usize,
-    /// The position of its queue, unless it is an invocation of the plan.
+    /// The position of its queue, unless it is a workload.
     queue: Option<usize>,
-    /// The ID of that invocation.
+    /// The ID of a workload that is an invocation of the plan.
     invocation: Option<u32>,
     since: u64,
     /// When a health check is killed, unless that has happened.
@@ -81,14 +80,20 @@ pub(super) struct Runner<'a> {
     timeout: (Duration, &'static str),
     /// Whether a fault has ended a workload command.
     is_interrupted: bool,
-    /// The workloads that have failed during a long outage, each as its host and command.
-    given_up: BTreeSet<(Host, usize)>,
+    declarations: Declarations,
+    /// Whether a workload has given up, or may have, so that its request may have taken effect without an acknowledgement.
+    has_unknown_outcome: bool,
     /// Whether the run ends with an `eventually_` command, which waits for a workload only until its deadline.
     is_eventual: bool,
 }
 
 impl<'a> Runner<'a> {
-    pub fn new(settings: &'a ProgramSettings, run: Arc<Run>, is_preparation: bool) -> Self {
+    pub fn new(
+        settings: &'a ProgramSettings,
+        declarations: Declarations,
+        run: Arc<Run>,
+        is_preparation: bool,
+    ) -> Self {
         let count = run.shared.nodes.len();
         Self {
             settings,
@@ -103,7 +108,8 @@ impl<'a> Runner<'a> {
             last_label: FIRST_LABEL + INVOCATIONS_MAX as u32,
             faults_end: 0,
             is_interrupted: false,
-            given_up: BTreeSet::new(),
+            declarations,
+            has_unknown_outcome: false,
             is_eventual: false,
         }
     }
@@ -249,7 +255,7 @@ impl<'a> Runner<'a> {
         self.pending.sort_unstable();
     }
 
-    /// Returns the final checks, which must wait until this is idle. A template's `eventually_` command first ends the drivers, unless the plan awaits them.
+    /// Returns the final commands, which must wait until this is idle. A template's `eventually_` command first ends the drivers, unless the plan awaits them.
     pub fn end_workloads(&mut self, kernel: &mut Kernel, plan: &Plan) -> Vec<(Host, usize)> {
         let (seed, commands) = (plan.settings_seed, &self.settings.commands);
         let mut finally = self.steps(Stage::Finally);
@@ -266,23 +272,32 @@ impl<'a> Runner<'a> {
                 self.shared.observe(|observer| observer.excuse(Excuse::Interrupted));
             }
         }
-        self.health_checks().into_iter().chain(self.steps(Stage::Check)).chain(chosen).collect()
+        self.steps(Stage::Check).into_iter().chain(chosen).collect()
     }
 
-    pub fn has_given_up(&self) -> bool {
-        !self.given_up.is_empty()
+    /// The workloads that must show that the programs have recovered from an outage, or from a fault on which one has given up.
+    pub fn final_workloads(&self, plan: &Plan) -> Vec<(Host, usize)> {
+        let workloads = self.settings.workloads();
+        let has_singleton =
+            plan.invocations.iter().any(|it| workloads[it.workload].1.stage == Stage::Singleton);
+        // Nothing has cleaned up after drivers that were killed.
+        let has_drivers = !has_singleton && (!self.is_eventual || plan.awaits_drivers);
+        let stages = [Stage::Anytime, Stage::Parallel, Stage::Serial]
+            .into_iter()
+            .filter(|it| has_drivers || !it.is_driver());
+        let is_due = plan.outage().is_some() || self.has_unknown_outcome;
+        let steps = stages.filter(|_| is_due).flat_map(|stage| self.steps(stage));
+        steps
+            .filter(|(_, it)| self.settings.is_selected(&self.settings.commands[*it], plan.settings_seed))
+            .collect()
     }
 
-    /// Whether the final commands follow drivers that may have been killed, and so expect unknown outcomes.
-    pub fn is_eventual(&self) -> bool {
-        self.is_eventual
-    }
-
-    /// The workloads that have given up during an outage, and that must now show that the programs have recovered.
-    pub fn workloads_to_repeat(&self) -> Vec<(Host, usize)> {
-        let can_repeat =
-            |(_, command): &(Host, usize)| self.settings.commands[*command].stage != Stage::Singleton;
-        self.given_up.iter().copied().filter(can_repeat).collect()
+    /// Starts workloads as soon as their hosts are ready.
+    pub fn invoke(&mut self, workloads: &[(Host, usize)]) {
+        for &(host, command) in workloads {
+            self.last_label += 1;
+            self.pending.push((kernel::now(), self.last_label, host, command));
+        }
     }
 
     /// Whether an invocation of the plan is running or has not started.
@@ -290,15 +305,14 @@ impl<'a> Runner<'a> {
         !self.pending.is_empty() || self.running.values().any(|it| it.queue.is_none())
     }
 
-    fn health_checks(&self) -> Vec<(Host, usize)> {
+    pub fn health_checks(&self) -> Vec<(Host, usize)> {
         self.steps(Stage::Ready).into_iter().filter(|(_, command)| self.is_health_check(*command)).collect()
     }
 
     /// Queues the health checks of the running services again, unless the test has final commands. Those may have removed what a
     /// health check needs, as a test suite does that drops its database.
     pub fn repeat_health_checks(&mut self) {
-        let is_final = |it: &Command| matches!(it.stage, Stage::Check | Stage::Finally | Stage::Eventually);
-        if !self.settings.commands.iter().any(is_final) {
+        if !self.settings.commands.iter().any(|it| it.stage.is_final()) {
             let mut checks = self.health_checks();
             checks.retain(|&(host, _)| self.run.is_service(host) && !self.run.has_completed(host));
             self.enqueue(checks);
@@ -352,14 +366,10 @@ impl<'a> Runner<'a> {
         if self.is_eventual {
             self.end_late_workloads(kernel);
         }
-        if let Some((label, late)) = self.running.iter().find(|(_, it)| now >= self.deadline(it.since)) {
-            let (tail, is_first) = (self.take_tail(*label), !self.shared.has_failed());
-            self.fail(late, " does not finish", &format!("has not finished {}{tail}", self.limit()));
-            if is_first {
-                // The digest must not depend on a program's symbols.
-                let waits = hangs::describe(kernel, &self.shared, late.host, *label);
-                self.shared.observe(|it| it.outcome.violation.iter_mut().for_each(|it| it.message += &waits));
-            }
+        while let Some((&label, &late)) = self.running.iter().find(|(_, it)| now >= self.deadline(it.since))
+            && !self.shared.has_failed()
+        {
+            self.end_late_command(kernel, label, &late);
         }
         if self.shared.has_failed() {
             return Ok(());
@@ -388,7 +398,7 @@ impl<'a> Runner<'a> {
                         host,
                         command,
                         queue: None,
-                        invocation: Some(label - FIRST_LABEL),
+                        invocation: Some(label - FIRST_LABEL).filter(|id| u64::from(*id) <= INVOCATIONS_MAX),
                         since: now,
                         kill_at: None,
                     },
@@ -400,13 +410,27 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
+    fn end_late_command(&mut self, kernel: &mut Kernel, label: u32, late: &Running) {
+        let (class, tail) = (" does not finish", self.take_tail(label));
+        let text = format!("has not finished {}{}", self.limit(), tail.with_cause(tail.quote()));
+        if self.may_have_met_unknown_outcome(late) {
+            kernel.kill_labelled(late.host, label);
+            self.running.remove(&label);
+            self.draw_end(label, "is killed");
+            return self.doubt(late, Id::UnknownOutcome, class, &text, &tail);
+        }
+        self.fail(late, class, &text);
+        // The digest must not depend on a program's symbols.
+        let waits = hangs::describe(kernel, &self.shared, late.host, label);
+        self.shared.observe(|it| it.outcome.violation.iter_mut().for_each(|it| it.message += &waits));
+    }
+
     fn end_late_workloads(&mut self, kernel: &mut Kernel) {
         let (now, limit, faults_end) = (kernel::now(), self.deadline(0) - self.faults_end, self.faults_end);
         for it in self.kill(kernel, |it| now >= it.since.max(faults_end) + limit) {
             let failure =
                 format!("`{}` had not finished {}", self.settings.commands[it.command].name, self.limit());
-            self.shared
-                .observe(|observer| self.shared.excuse(observer, it.host, &failure, Excuse::Eventually));
+            self.shared.observe(|observer| self.shared.warn(observer, it.host, Id::LateWorkload, &failure));
         }
     }
 
@@ -484,6 +508,7 @@ impl<'a> Runner<'a> {
                 }
                 Some(&Step::Run(host, command)) if self.is_needless(host, command) => {
                     self.shared.observe(|observer| observer.excuse(Excuse::CompletedJob));
+                    self.record(&self.settings.commands[command], |property| property.evaluate(true));
                     self.pop(queue);
                 }
                 Some(Step::Run(host, _)) if *host != queue && !self.is_ready(*host) => break,
@@ -550,29 +575,51 @@ impl<'a> Runner<'a> {
                 lock(&self.run.inbox).tails.get(&label).map(|tail| tail.lines(true)).unwrap_or_default();
             self.shared.observe(|observer| observer.outcome.crash.check_output = lines);
         }
-        let tail = self.take_tail(label);
+        let output = self.take_tail(label);
+        let tail = output.with_cause(output.quote());
         let (now, is_success) = (kernel::now(), result.as_ref().is_ok_and(ExitStatus::success));
         let status = result.as_ref().ok().copied();
         let how = result.map_or_else(|error| format!("could not start: {error}"), processes::describe);
         self.draw_end(label, &how);
         let name = &command.name;
-        let excuse = self.excuse_of(&running, status);
-        match excuse.zip(status) {
-            Some((Excuse::GaveUp, _)) => {
-                self.run.warn_of_command_giving_up(
-                    running.host,
-                    running.since,
-                    &format!("`{name}` {how}"),
-                    &tail,
-                );
-                self.given_up.extend(running.queue.is_none().then_some((running.host, running.command)));
+        let has_given_up = status.is_some_and(|it| self.declarations.is_giving_up(it, &output));
+        let excuse = self.excuse_of(&running, status, has_given_up);
+        let (host, shared) = (running.host, &self.shared);
+        shared.observe(|observer| match excuse.zip(status) {
+            Some((Excuse::GaveUp, _)) => shared.warn_of_excuse(
+                observer,
+                host,
+                Id::GaveUp,
+                Excuse::GaveUp,
+                &format!("`{name}` {how}{tail}"),
+            ),
+            // Each run of a crash test has an error, and its check decides.
+            Some((excuse, status))
+                if self.settings.crash_points.is_some()
+                    && excuse == Excuse::DiskError
+                    && !shared.has_crashed(host, status) =>
+            {
+                if !is_success {
+                    observer.excuse(excuse);
+                }
             }
-            Some((excuse, status)) => self.shared.observe(|observer| {
-                self.shared.excuse_exit(observer, running.host, &format!("`{name}`"), status, excuse)
-            }),
+            Some((excuse, status)) => {
+                shared.excuse_exit(observer, host, &format!("`{name}`"), status, excuse)
+            }
             None => {}
+        });
+        let is_in_outage = !self.is_outside_faults(&running)
+            && status.is_some_and(|it| self.run.fails_during_outage(running.since, it));
+        let is_open = excuse.is_none() && is_in_outage && !self.declarations.are_complete();
+        if is_open {
+            self.doubt(
+                &running,
+                Id::OutageError,
+                "",
+                &format!("{how} during or soon after a long outage{tail}"),
+                &output,
+            );
         }
-        let is_excused = excuse.is_some();
         match running.queue {
             _ if is_success => {
                 self.record(command, |property| property.evaluate(true));
@@ -584,7 +631,7 @@ impl<'a> Runner<'a> {
                         .observe(|it| it.outcome.behavior.commands_us.push((now - running.since) / 1_000)),
                 }
             }
-            Some(queue) if is_excused => {
+            Some(queue) if excuse.is_some() || is_open => {
                 let delay = ((now - running.since) / 4).clamp(RETRY_DELAY.0, RETRY_DELAY.1);
                 let retry_at = now + delay.max(self.queues[queue].interval);
                 self.queues[queue].retry_at = retry_at;
@@ -592,21 +639,20 @@ impl<'a> Runner<'a> {
                     self.fail(&running, "", &format!("has not succeeded {}; it {how}{tail}", self.limit()));
                 }
             }
-            // The plan's overlap decides whether the final commands may follow a workload that has given up.
-            None if excuse == Some(Excuse::GaveUp) => {}
-            None if is_excused => self.is_interrupted = true,
-            Some(_) if command.stage.is_workload() => {
-                self.fail(&running, "", &format!("has failed during an outage, and {how} after it too{tail}"))
+            None if is_open || excuse == Some(Excuse::GaveUp) => self.has_unknown_outcome = true,
+            None if excuse.is_some() => self.is_interrupted = true,
+            None if has_given_up => {
+                self.fail(&running, "", &format!("has given up although no fault was active; it {how}{tail}"))
             }
-            _ if self.fails_during_outage(&running, status) => {
-                self.fail(&running, "", &format!("{how}{tail}; {TOO_QUICK_TO_GIVE_UP}"))
+            _ if status.is_some_and(|it| !is_crash(it)) && self.may_have_met_unknown_outcome(&running) => {
+                self.doubt(&running, Id::UnknownOutcome, "", &format!("{how}{tail}"), &output)
             }
             _ => self.fail(&running, "", &format!("{how}{tail}")),
         }
     }
 
     /// The rule that would permit a failure of a command. `status` is missing if the command could not start.
-    fn excuse_of(&self, running: &Running, status: Option<ExitStatus>) -> Option<Excuse> {
+    fn excuse_of(&self, running: &Running, status: Option<ExitStatus>, has_given_up: bool) -> Option<Excuse> {
         let Running { host, since, .. } = *running;
         if self.settings.commands[running.command].stage == Stage::Ready {
             return Some(Excuse::NotReady);
@@ -618,12 +664,13 @@ impl<'a> Runner<'a> {
             return Some(Excuse::ChildKilled);
         }
         match self.shared.excuse_of(host) {
-            Some(Excuse::DiskError) if self.settings.crash_points.is_some() => Some(Excuse::Checked),
-            Some(Excuse::DiskError) if self.run.has_met_disk_error(host, since) => Some(Excuse::DiskError),
-            Some(Excuse::Shutdown) => Some(Excuse::Shutdown),
-            _ if self.fails_during_outage(running, status) && self.run.may_have_waited(since) => {
-                Some(Excuse::GaveUp)
+            Some(Excuse::DiskError)
+                if self.settings.crash_points.is_some() || self.run.has_met_disk_error(host, since) =>
+            {
+                Some(Excuse::DiskError)
             }
+            Some(Excuse::Shutdown) => Some(Excuse::Shutdown),
+            _ if has_given_up && self.may_have_met_fault(running) => Some(Excuse::GaveUp),
             _ => None,
         }
     }
@@ -633,9 +680,29 @@ impl<'a> Runner<'a> {
         running.queue == Some(self.is_up.len())
     }
 
-    fn fails_during_outage(&self, running: &Running, status: Option<ExitStatus>) -> bool {
-        !self.is_outside_faults(running)
-            && status.is_some_and(|it| self.run.may_have_given_up(running.since, it))
+    fn may_have_met_fault(&self, running: &Running) -> bool {
+        let precedes_recovery = lock(&self.run.inbox).periods.precedes_recovery(running.since);
+        precedes_recovery && self.shared.observe(|observer| !observer.outcome.hits.is_empty())
+    }
+
+    /// Whether a command may have failed only because it counts on all earlier workloads having succeeded.
+    fn may_have_met_unknown_outcome(&self, running: &Running) -> bool {
+        let stage = self.settings.commands[running.command].stage;
+        self.has_unknown_outcome
+            && self.settings.in_flight != Some(true)
+            && (stage.is_workload() || stage.is_final())
+    }
+
+    /// Reports a failure that the test cannot judge. The next final command follows, as after a success.
+    fn doubt(&mut self, running: &Running, id: Id, class: &str, text: &str, output: &Tail) {
+        let Command { name, stage, .. } = &self.settings.commands[running.command];
+        let warning = id.with(format!("`{name}` on {} {text}", self.shared.lane(running.host)));
+        let (node, class) = (self.shared.node(running.host), format!("{}: {name}{class}", stage.word()));
+        let edit = self.declarations.edit(id, output);
+        self.shared.observe(|observer| observer.doubt(node, &class, warning, &edit));
+        if self.is_outside_faults(running) {
+            self.pop(self.is_up.len());
+        }
     }
 
     /// `command_timeout` is the same for all services, so it can be longer than Docker's limit for one of them.
@@ -656,10 +723,8 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Ends a message about a command with its last output.
-    fn take_tail(&self, label: u32) -> String {
-        let tail = lock(&self.run.inbox).tails.remove(&label).unwrap_or_default();
-        tail.with_cause(tail.quote())
+    fn take_tail(&self, label: u32) -> Tail {
+        lock(&self.run.inbox).tails.remove(&label).unwrap_or_default()
     }
 
     fn limit(&self) -> String {

@@ -7,6 +7,7 @@ use eraft_testbed_os::kernel::{self, Conditions, Host, Kernel, Options, Switches
 use eraft_testbed_os::process::renew_time_limit;
 
 use super::crash_watch::Watch;
+use super::giving_up::Declarations;
 use super::inbox::FIRST_LABEL;
 use super::launch::Launch;
 use super::maelstrom;
@@ -47,7 +48,14 @@ impl<'a> Programs<'a> {
         let is_preparation = matches!(job.request.attachment, Attachment::Preparation { .. });
         let settings = job.config.kind.programs();
         let settings = settings.filter(|it| !it.commands.is_empty() || run.installation.test.has_waits());
-        let runner = settings.map(|settings| Runner::new(settings, run.clone(), is_preparation));
+        let runner = settings.map(|settings| {
+            Runner::new(
+                settings,
+                Declarations::new(&job.config.name, &run.installation.test),
+                run.clone(),
+                is_preparation,
+            )
+        });
         Self {
             run,
             runner,

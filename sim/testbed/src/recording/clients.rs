@@ -1,12 +1,12 @@
 //! The clients of a run: the state of each operation, retries, and the checks of the history.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use eraft_checker::transactions::{self, Finding};
 use eraft_checker::{Report, Role, Verdict};
 use eraft_testbed_core::timeline::Asked;
 
-use crate::description::config::Config;
+use crate::description::config::{Config, ReadBack};
 use crate::description::workload::{Event, Findings, History, Workload};
 use crate::plan::{MS, NodeId, Operation, Plan, RequestId};
 use crate::recording::observer::Observer;
@@ -33,6 +33,8 @@ struct Call<W: Workload> {
     has_given_up: bool,
     /// Whether a script has made it, so that it gets only one attempt.
     is_scripted: bool,
+    /// Whether it is a final read of something that was written, and so is repeated until it succeeds.
+    reads_back: bool,
 }
 
 pub(crate) struct Clients<W: Workload> {
@@ -49,6 +51,9 @@ pub(crate) struct Clients<W: Workload> {
     pub final_delay: u64,
     /// The period of the recovery check, in nanoseconds.
     recovery: Option<u64>,
+    read_back: Option<ReadBack>,
+    /// The reads of all that the successful operations have written, as JSON.
+    written: BTreeSet<String>,
     /// The number of final operations that have neither ended nor been given up.
     open_final: usize,
     /// The client, the ID and the start time of each planned operation.
@@ -113,6 +118,8 @@ impl<W: Workload> Clients<W> {
             #[cfg(feature = "tokio")]
             final_delay: 0,
             recovery: config.checks.recovery.map(|limit| limit.as_nanos() as u64),
+            read_back: config.read_back,
+            written: BTreeSet::new(),
             open_final: plan.operations.iter().filter(|operation| operation.is_final).count(),
             #[cfg(feature = "tokio")]
             starts: plan
@@ -153,6 +160,14 @@ impl<W: Workload> Clients<W> {
         self.calls.get(&id).is_none_or(|call| call.ended.is_some() || call.has_given_up)
     }
 
+    /// Whether operations have succeeded, but none of the final ones, which no oracle has required.
+    #[cfg(feature = "programs")]
+    pub fn ends_without_answer(&self) -> bool {
+        let has_succeeded = |call: &Call<W>| call.answered_by.is_some();
+        let finals = || self.calls.values().filter(|call| call.planned.is_final);
+        self.calls.values().any(has_succeeded) && finals().next().is_some() && !finals().any(has_succeeded)
+    }
+
     /// Whether all final operations are over.
     pub fn are_done(&self) -> bool {
         self.open_final == 0
@@ -182,9 +197,13 @@ impl<W: Workload> Clients<W> {
         let is_late = call.began.is_some() && !call.planned.is_final && observer.now >= self.faults_end;
         let attempts_max = if self.retries && !call.is_scripted { ROUNDS * self.nodes.len() } else { 1 };
         // A rejected attempt has had no effect, so it can be repeated even if the system does not detect duplicates.
-        let period = self
-            .recovery
-            .filter(|_| call.planned.is_final && (self.retries || call.rejections == call.attempts));
+        let can_repeat = self.retries || call.rejections == call.attempts;
+        call.reads_back |= call.planned.is_final
+            && !self.written.is_empty()
+            && self.written.contains(&call.planned.op.to_string());
+        let limit =
+            self.recovery.or(self.read_back.filter(|_| call.reads_back).map(|it| it.limit.as_nanos() as u64));
+        let period = limit.filter(|_| call.planned.is_final && (can_repeat || call.reads_back));
         let persists = period.zip(call.began).is_some_and(|(period, began)| observer.now < began + period);
         if (call.attempts >= attempts_max && !persists) || is_late {
             call.has_given_up = true;
@@ -193,15 +212,16 @@ impl<W: Workload> Clients<W> {
                 self.history.events.push((id, observer.now, Event::Fail));
             }
             self.open_final -= usize::from(call.planned.is_final);
-            if call.planned.is_final && self.recovery.is_some() {
+            if call.planned.is_final && limit.is_some() {
                 let (op, node) = (W::describe_request(&call.op), observer.name(call.first_node));
                 let how = if call.ended.is_some() { "was rejected" } else { "got no answer" };
                 let after = call.began.unwrap_or(0).saturating_sub(self.faults_end) as f64 / 1e9;
                 let attempts = eraft_testbed_core::plural::count(call.attempts as u64, "attempt");
                 let errors =
                     if self.mentions_errors && call.ended.is_none() { " or only an error" } else { "" };
+                let lost = if call.reads_back { "written data cannot be read: " } else { "" };
                 let message = format!(
-                    "request {id}, {op}, {how}{errors} in {attempts}; it was sent to {node} {after:.1} s after the faults had ended"
+                    "{lost}request {id}, {op}, {how}{errors} in {attempts}; it was sent to {node} {after:.1} s after the faults had ended"
                 );
                 if let Some(drawing) = &mut observer.drawing {
                     drawing.cause = call.began;
@@ -235,6 +255,8 @@ impl<W: Workload> Clients<W> {
         observer.event_shown_as(node, "answer", format_args!("answer {id}: {ret:?}"), shown);
         self.open_final -= usize::from(call.planned.is_final && !call.has_given_up);
         self.history.events.push((id, observer.now, Event::Ok(call.op.clone(), ret.clone())));
+        let reads = self.read_back.iter().flat_map(|it| (it.reads)(&call.planned.op));
+        self.written.extend(reads.map(|read| read.to_string()));
         (call.ended, call.answered_by) = (Some((observer.now, Some(ret))), Some(node));
     }
 
@@ -264,7 +286,7 @@ impl<W: Workload> Clients<W> {
             let counts = observer.outcome.operation_kinds.entry(kind_of(&call.planned.op)).or_default();
             *counts = (counts.0 + 1, counts.1 + u64::from(matches!(call.ended, Some((_, Some(_))))));
         }
-        if observer.outcome.violation.is_some() || self.history.wants_intervals {
+        if observer.has_finding() || self.history.wants_intervals {
             observer.outcome.calls =
                 begun().map(|(_, began, call)| (began / 1_000, call.describe(observer))).collect();
         }
@@ -316,7 +338,6 @@ impl<W: Workload> Clients<W> {
                     if !report.unproved.is_empty() {
                         let text = "no anomaly was found, but the isolation level is not proved";
                         observer.warn(Id::Unproved.with(text));
-                        observer.excuse(Excuse::Unproved);
                     }
                     return;
                 }
@@ -372,6 +393,7 @@ impl<W: Workload> Call<W> {
             answered_by,
             has_given_up,
             is_scripted,
+            reads_back: false,
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use eraft_testbed_core::comparison::Recorded;
 use eraft_testbed_core::digest::{Checkpoint, Trail, hex};
 use eraft_testbed_core::verdict::{Verdict, Violation};
-use eraft_testbed_core::{Case, RunResult, campaign};
+use eraft_testbed_core::{RunResult, campaign};
 use eraft_testbed_os::stored::Place;
 use serde::{Deserialize, Serialize};
 
@@ -15,12 +15,12 @@ use crate::plan::{Fault, FaultKind, NodeId, Plan, Switch};
 use crate::recording::coverage::Reached;
 use crate::recording::property::Property;
 use crate::secrets;
-use crate::warnings::{Excuse, Levels, Warning};
+use crate::warnings::{Excuse, Level, Levels, Scope, Warning};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Outcome {
     pub violation: Option<Violation>,
-    /// Whether `violation` only says that the checker reached its limit.
+    /// Whether `violation` only says that the run cannot be judged.
     pub is_undecided: bool,
     pub events: Events,
     /// The faults that began, by their positions in the plan. Those of a script come after the plan's.
@@ -40,9 +40,6 @@ pub(crate) struct Outcome {
     pub failed_invocation: Option<u32>,
     /// How often the run has used each excuse.
     pub excuses: BTreeMap<Excuse, u64>,
-    /// The plan that has run in place of the requested one. See [`Overlap::UnlessGivingUp`](crate::plan::Overlap).
-    #[serde(skip)]
-    pub redrawn: Option<Plan>,
     /// The settings that nodes asked for.
     pub settings: BTreeMap<String, Setting>,
     /// The numbers of operations that started and that succeeded.
@@ -196,11 +193,17 @@ impl Outcome {
         self.reached.events.retain(|it| secrets::hidden(&it.event.name) == it.event.name);
     }
 
-    /// Makes `case`, which was executed for this outcome, the case that has run.
-    pub fn settle(&self, case: &mut Case<Plan>) {
-        if let Some(plan) = &self.redrawn {
-            case.plan = plan.clone();
-        }
+    /// Whether a warning keeps this run alone from passing.
+    pub fn has_undecided_warning(&self) -> bool {
+        self.warnings
+            .iter()
+            .any(|it| it.id.entry().scope == Scope::Run && self.levels.of(it.id) == Level::Undecided)
+    }
+
+    /// The exit code of a command that has executed only this run.
+    pub fn exit_code(&self) -> u8 {
+        let is_open = self.violation.is_none() && self.has_undecided_warning();
+        if is_open { Verdict::Undecided } else { self.verdict() }.exit_code()
     }
 
     pub fn is_cut_short(&self) -> bool {

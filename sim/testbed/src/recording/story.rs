@@ -58,12 +58,10 @@ fn effect(plan: &Plan, fault: &Fault, who: &str) -> String {
     }
 }
 
-/// Names the key that limits outages, if a failed run has had one.
+/// Says how long the outage of a failed run had lasted, if it has had one.
 pub(crate) fn outage(outcome: &Outcome) -> Option<String> {
     let seconds = outcome.outage_ms? as f64 / 1e3;
-    Some(format!(
-        "the run fails after an outage of {seconds} s; if the programs need not recover from that, set `max_outage` to a third of their timeout"
-    ))
+    (!outcome.is_undecided).then(|| format!("the run fails after an outage of {seconds} s"))
 }
 
 /// The notes of a run, in which a restart loop takes one line. Each fault begins a new count, so that its effects follow it.

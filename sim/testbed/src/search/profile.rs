@@ -109,7 +109,7 @@ impl Profile {
         self.commands.extend(commands.take(COMMANDS_MAX - self.commands.len()));
         self.commands.sort_unstable();
         // A failure cuts a run short, which says little about costs.
-        if outcome.violation.is_some() {
+        if outcome.violation.is_some() && !outcome.is_undecided {
             return;
         }
         let calls = RUN_COST + behavior.calls;

@@ -16,6 +16,7 @@ use crate::hosts::{
 use crate::lock::lock;
 use crate::plan::{MS, NodeId};
 use crate::recording::observer::Observer;
+use crate::warnings::Id;
 
 /// The simulated time within which the setup function must finish.
 const SETUP_MAX: u64 = 60_000 * MS;
@@ -35,7 +36,12 @@ impl Supervisor for Mains {
     fn excuse(&mut self, shared: &Shared, host: Host, status: Option<i32>, excuse: Excuse) {
         if status != Some(0) {
             let failure = format!("the node {}", describe_exit(status));
-            shared.observe(|observer| shared.excuse(observer, host, &failure, excuse));
+            shared.observe(|observer| match status {
+                None if !shared.has_disk_error(host) => {
+                    shared.warn(observer, host, Id::ShutdownCrash, &failure)
+                }
+                _ => shared.excuse(observer, host, &failure, excuse),
+            });
         }
     }
 }

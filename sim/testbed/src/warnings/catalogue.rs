@@ -1,6 +1,6 @@
 //! The list of all warnings. `docs/testbed/WARNINGS.md` is generated from it.
 
-use super::Level::{self, Note, Warn};
+use super::Level::{self, Deny, Note, Undecided, Warn};
 use Scope::{EveryRun, Run};
 use Strictness::{FailOnWarnings, Lenient, Strict};
 
@@ -24,7 +24,7 @@ pub(crate) enum Strictness {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Entry {
     pub name: &'static str,
-    /// The default level. It is [`Level::Warn`] only if the warning asks for an action.
+    /// The default level. Whatever may be a bug, or was not checked, is at least [`Level::Undecided`].
     pub severity: Level,
     pub scope: Scope,
     pub strictness: Strictness,
@@ -58,58 +58,60 @@ macro_rules! catalogue {
 catalogue! {
     NothingToCheck = "nothing-to-check", Warn, EveryRun, Lenient,
         "A test of images has no workload, check, client or property. Add one, so that it can find lost data.";
-    NoTraffic = "no-traffic", Warn, EveryRun, Lenient,
+    NoTraffic = "no-traffic", Undecided, EveryRun, Lenient,
         "The workloads have run, but the hosts have never talked to each other. Check the host names and ports.";
-    NoSuccess = "no-success", Warn, Run, Strict,
+    Unreached = "unreached", Undecided, Run, Lenient,
+        "A command has succeeded in no run, or no run has reached an `always` property. Run more seeds, or change the workloads or `faults` so that runs get there.";
+    NoSuccess = "no-success", Undecided, Run, Strict,
         "No operation of one kind has succeeded in the whole campaign. `replay` shows the errors of the clients.";
-    IdleInjection = "idle-injection", Warn, EveryRun, Strict,
-        "A scripted fault has never taken full effect. Change its hosts or its time.";
-    UntestedOperations = "untested-operations", Warn, Run, Strict,
+    IdleInjection = "idle-injection", Undecided, EveryRun, Strict,
+        "A fault that the test scripts or names has never taken full effect. Change its hosts or its time, or remove it.";
+    UntestedOperations = "untested-operations", Undecided, Run, Strict,
         "The workload of a test with `crash_points` has file operations after which no seed crashes. Raise `crash_points` or `fault_phase`.";
-    Unproved = "unproved", Warn, Run, Lenient,
-        "The checker has neither found an anomaly in the transactions nor proved their model. `list-append` is easier to prove.";
-    TooManyProperties = "too-many-properties", Warn, Run, Lenient,
+    Unproved = "unproved", Undecided, Run, Lenient,
+        "The checker has neither found an anomaly in the transactions nor proved their model. Use the model `list-append`, which is easier to prove.";
+    TooManyProperties = "too-many-properties", Undecided, Run, Lenient,
         "The campaign lists only some of the properties. Move values from their names to their details.";
-    SetupIncomplete = "setup-incomplete", Warn, Run, Lenient,
+    SetupIncomplete = "setup-incomplete", Undecided, Run, Lenient,
         "The templates have waited in vain for an SDK's `setup_complete`. Call it, or set `await_setup_complete`.";
-    SdkMessage = "sdk-message", Warn, Run, FailOnWarnings,
+    SdkMessage = "sdk-message", Undecided, Run, FailOnWarnings,
         "An SDK has reported a problem, or a statement has an unknown key. Correct the statement.";
 
     GaveUp = "gave-up", Note, Run, Lenient,
-        "A command has waited in vain during a long outage, and has failed. If it must outlast such outages, set `max_outage`.";
-    OutageError = "outage-error", Warn, Run, Lenient,
-        "A command has failed soon after a long outage, or without waiting while a program was down. If its output shows a wrong result and not an unavailable service, set `max_outage`.";
-    UnknownOutcome = "unknown-outcome", Warn, Run, Lenient,
-        "A workload has given up during a long outage, so the run was drawn again without requests in flight. If the checks accept writes that were not acknowledged, set `in_flight = true`; otherwise set it to `false`.";
-    StaysDown = "stays-down", Warn, Run, Lenient,
+        "A command has given up during a fault, in the way that the test declares.";
+    OutageError = "outage-error", Undecided, Run, Lenient,
+        "A command has failed during a long outage, and the test does not say whether it has given up. Set `gives_up` and `in_flight`.";
+    UnknownOutcome = "unknown-outcome", Undecided, Run, Lenient,
+        "A check or a workload has failed after another workload had given up. Set `in_flight`.";
+    StaysDown = "stays-down", Undecided, Run, Lenient,
         "A program without a restart policy has exited during a long outage. Let it keep trying, or give it `restart`.";
-    ChildCrash = "child-crash", Warn, Run, Strict,
+    ChildCrash = "child-crash", Deny, Run, Lenient,
         "A child process has crashed, for example with `SIGSEGV`, and its parent has continued. Find the cause with `run`.";
-    DaemonExit = "daemon-exit", Warn, Run, Strict,
-        "A background process has crashed or exited with an error. Make it the `command` of a host, so that its exit fails the run.";
-    ShutdownCrash = "shutdown-crash", Warn, Run, Strict,
+    DaemonExit = "daemon-exit", Deny, Run, Lenient,
+        "A background process has crashed or exited with an error. Find the cause with `run`.";
+    ShutdownCrash = "shutdown-crash", Deny, Run, Lenient,
         "A program has crashed after `SIGTERM`. Find the cause with `run`.";
-    ExcusedCrash = "excused-crash", Warn, Run, Strict,
+    ExcusedCrash = "excused-crash", Deny, Run, Lenient,
         "A program has crashed where an exit with an error would have been excused. Find the cause with `run`.";
     ExcusedExit = "excused-exit", Note, Run, Strict,
         "A program or a command has exited with an error after an injected disk error or `SIGTERM`. Most programs should.";
-    LateWorkload = "late-workload", Warn, Run, Strict,
+    LateWorkload = "late-workload", Deny, Run, Lenient,
         "A workload had not finished when the `eventually_` command was due. Look for a hang, or raise `command_timeout`.";
     Restarted = "restarted", Note, Run, Lenient,
         "A program has exited with an error, and has been started again as its restart policy or its `depends_on` asks.";
-    PeriodicExit = "periodic-exit", Warn, Run, Lenient,
+    PeriodicExit = "periodic-exit", Undecided, Run, Lenient,
         "A program keeps exiting with an error after long runs, although the checks pass. If it is recycled on purpose, let it exit with status 0.";
-    RestartLoop = "restart-loop", Warn, Run, FailOnWarnings,
+    RestartLoop = "restart-loop", Deny, Run, Lenient,
         "A program was still exiting after each start when its run ended. Its output in `run` has the cause.";
-    BackgroundServer = "background-server", Warn, Run, Lenient,
+    BackgroundServer = "background-server", Undecided, Run, Lenient,
         "A service has exited with status 0 like a server that daemonizes. Keep the server in the foreground.";
     NoHealthCheck = "no-health-check", Warn, EveryRun, Strict,
         "A host waits until one without a health check is healthy. Add `healthcheck` to that one.";
     SlowStart = "slow-start", Warn, Run, Lenient,
         "A service has started more slowly than its health check allows in Docker. Raise its `start_period`.";
 
-    DiskFull = "disk-full", Warn, Run, FailOnWarnings,
-        "A disk has reached its size without a fault. Raise `disk_size`.";
+    DiskFull = "disk-full", Undecided, Run, FailOnWarnings,
+        "A disk has reached its size without a fault. Look for a leak, or raise `disk_size`.";
     AddressSpace = "address-space", Warn, Run, Lenient,
         "A run has failed under a limit on the address space. Remove the limit with `ulimit -v unlimited`.";
     UnknownCall = "unknown-call", Warn, Run, Lenient,
@@ -140,13 +142,13 @@ catalogue! {
     IncompleteMount = "incomplete-mount", Warn, Run, Lenient,
         "The source of a bind mount is missing or partly unreadable. Check its path and its permissions.";
 
-    BlindCheck = "blind-check", Warn, Run, Lenient,
+    BlindCheck = "blind-check", Undecided, Run, Lenient,
         "The check of a crash test has not looked at anything that the command changes, so it cannot fail. Compare their paths.";
     IndirectCheck = "indirect-check", Note, Run, Lenient,
         "The check has only listed a directory or asked a server, and has looked at none of the changed files.";
-    EmptyFileAccepted = "empty-file-accepted", Warn, Run, Lenient,
+    EmptyFileAccepted = "empty-file-accepted", Undecided, Run, Lenient,
         "The check has accepted an empty file that has contents before and after the command. Require them, as `test -s` does.";
-    CheckPrintsError = "check-prints-error", Warn, Run, Lenient,
+    CheckPrintsError = "check-prints-error", Undecided, Run, Lenient,
         "A check has printed an error or another verdict than usual, but has exited with status 0. Make it fail, for example with `| grep -x ok`.";
     CheckOutput = "check-output", Note, Run, Lenient,
         "A passing check has printed other or fewer lines than without a fault.";
@@ -154,11 +156,11 @@ catalogue! {
         "This is the output that the check reads. A pattern that never matches it turns the check off.";
     StrictCheck = "strict-check", Note, Run, Lenient,
         "The check rejects the state from before the command, which an early crash leaves.";
-    IgnoredDiskError = "ignored-disk-error", Warn, Run, Lenient,
+    IgnoredDiskError = "ignored-disk-error", Undecided, Run, Lenient,
         "The command has exited with status 0 after a failed call. Let the check require the new data if `/run/crash/status` is 0.";
-    UnknownCrashFile = "unknown-crash-file", Warn, Run, Lenient,
+    UnknownCrashFile = "unknown-crash-file", Undecided, Run, Lenient,
         "The check has looked for a file that `/run/crash` never has. Correct the name.";
-    ShellSyntax = "shell-syntax", Warn, Run, Lenient,
+    ShellSyntax = "shell-syntax", Undecided, Run, Lenient,
         "`sh -e` has ignored an error, or reads a command differently than you may expect. Change the command.";
     DroppedInput = "dropped-input", Warn, Run, Lenient,
         "The commands do not get your standard input. Redirect it inside the command.";
@@ -166,7 +168,7 @@ catalogue! {
         "The commands name a variable that only your shell has. Pass it with `--env`.";
     OptionalVariable = "optional-variable", Note, Run, Lenient,
         "A copied file mentions a variable that only your shell has, or an interpreter would read it.";
-    ChangedCopy = "changed-copy", Warn, Run, Lenient,
+    ChangedCopy = "changed-copy", Undecided, Run, Lenient,
         "The command changes a real file that was copied without being asked for. Delete a leftover, or confirm an input with `--copy`.";
     CreatedFile = "created-file", Note, Run, Lenient,
         "The commands have created a file that they would have found in your directory.";
@@ -174,38 +176,23 @@ catalogue! {
         "A path means something else on the simulated disk than in your shell. Use relative paths of single entries.";
     PipedOutput = "piped-output", Note, Run, Lenient,
         "The command's output is a pipe, so a buffer may hide an acknowledgement that comes too early.";
-    BackgroundProcess = "background-process", Warn, Run, Lenient,
+    BackgroundProcess = "background-process", Undecided, Run, Lenient,
         "A process was still working long after the command had ended. Make the command wait for it.";
-    LargeMapping = "large-mapping", Warn, Run, Lenient,
+    LargeMapping = "large-mapping", Undecided, Run, Lenient,
         "A mapped file is too large for crashes between its stores. Test with a smaller one.";
     MappedStores = "mapped-stores", Note, Run, Lenient,
         "A kill comes between two stores to a mapped file only if a system call does.";
-    CrossDeviceRename = "cross-device-rename", Warn, Run, Lenient,
+    CrossDeviceRename = "cross-device-rename", Undecided, Run, Lenient,
         "A rename between `/tmp` and the data is atomic only on the simulated disk. Create the file in its final directory.";
 }
 
 impl Id {
-    /// The class of the failure if the warning is denied. It is a part of the fingerprint, and of the digest.
-    pub fn class(self) -> &'static str {
-        match self {
-            Self::ChildCrash => "child",
-            Self::DaemonExit => "daemon",
-            Self::ShutdownCrash => "shutdown",
-            Self::ExcusedCrash => "crash",
-            Self::ExcusedExit | Self::LateWorkload => "excused",
-            Self::RestartLoop => "restart loop",
-            Self::SdkMessage => "statement",
-            Self::DiskFull => "disk",
-            _ => self.entry().name,
-        }
-    }
-
     /// The word that begins its line.
     pub fn word(self, level: Level) -> &'static str {
         match self {
+            _ if level == Undecided => "undecided",
             Self::AbsentFeature => "absent",
             Self::UnknownCall => "unknown",
-            Self::Unproved => "unproved",
             _ if level == Note => "note",
             _ => "warning",
         }

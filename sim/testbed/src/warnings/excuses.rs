@@ -10,12 +10,11 @@ macro_rules! excuses {
     (@failures $($failure:ident = $failure_name:literal,)* @routine $($routine:ident = $routine_name:literal,)*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         pub(crate) enum Excuse {
-            $(#[serde(rename = $failure_name)] $failure,)*
-            $(#[serde(rename = $routine_name)] $routine,)*
+            $($failure,)*
+            $($routine,)*
         }
 
         impl Excuse {
-            #[cfg(all(test, feature = "programs"))]
             pub const ALL: &[Self] = &[$(Self::$failure,)* $(Self::$routine,)*];
 
             pub fn name(self) -> &'static str {
@@ -36,19 +35,11 @@ macro_rules! excuses {
 excuses! {
     @failures
     GaveUp = "gave-up",
-    UnknownOutcome = "unknown-outcome",
-    StaysDown = "stays-down",
     Restart = "restarted",
     DiskError = "disk-error",
-    Checked = "crash-test-error",
     Shutdown = "shutdown",
     ChildKilled = "child-killed",
-    ChildCrash = "child-crash",
-    DaemonExit = "daemon-exit",
-    Eventually = "late-workload",
     FinallySkipped = "finally-skipped",
-    UnknownCall = "unknown-call",
-    Unproved = "unproved",
 
     @routine
     NotReady = "not-ready",

@@ -1,7 +1,7 @@
-//! Warnings: what the user should know about a test or a run, whatever its verdict.
+//! Findings that no oracle of a test looks at: advice, reasons why a test cannot be decided, and crashes.
 //!
 //! The [catalogue] gives each one an ID, a severity and help. A rule is either an event, such as a crash, or a pure function of
-//! recorded facts, like those in [`rules`]. The [`Levels`] of a test decide whether a warning is hidden, shown or a failure.
+//! recorded facts, like those in [`rules`]. The [`Levels`] of a test decide whether one is hidden, shown or a verdict.
 
 mod catalogue;
 mod excuses;
@@ -29,6 +29,8 @@ pub(crate) enum Level {
     /// It is shown with the details.
     Note,
     Warn,
+    /// It keeps the run or the campaign from passing.
+    Undecided,
     /// It fails the run or the campaign.
     Deny,
 }
@@ -60,7 +62,10 @@ impl Levels {
             Strictness::FailOnWarnings => self.fails_on_warnings,
             Strictness::Strict => self.fails_on_warnings || fails_unreached,
         };
-        self.chosen.get(&id).copied().unwrap_or(if is_denied { Level::Deny } else { entry.severity })
+        let level = self.chosen.get(&id).copied();
+        let level = level.unwrap_or(if is_denied { Level::Deny } else { entry.severity });
+        // A lower level would turn failed checks and workloads into passes.
+        if matches!(id, Id::OutageError | Id::UnknownOutcome) { level.max(Level::Undecided) } else { level }
     }
 
     /// The line that shows `warning` outside a summary, unless its level hides it.
@@ -127,11 +132,19 @@ mod tests {
     fn level_of_an_id_takes_precedence_over_the_options() {
         let chosen = [(Id::ChildCrash, Level::Allow), (Id::Restarted, Level::Deny)].into();
         let levels = Levels { chosen, fails_on_warnings: true };
-        let ids = [Id::ChildCrash, Id::Restarted, Id::DiskFull, Id::StaysDown, Id::IgnoredKey];
+        let ids = [Id::ChildCrash, Id::Restarted, Id::DiskFull, Id::SlowStart, Id::IgnoredKey];
         let expected = [Level::Allow, Level::Deny, Level::Deny, Level::Warn, Level::Note];
         assert_eq!(ids.map(|id| levels.in_campaign(id, true)), expected);
         let unreached = [Id::DiskFull, Id::ExcusedExit].map(|id| Levels::default().in_campaign(id, true));
-        assert_eq!(unreached, [Level::Warn, Level::Deny]);
+        assert_eq!(unreached, [Level::Undecided, Level::Deny]);
+    }
+
+    #[test]
+    fn failed_commands_cannot_be_allowed() {
+        let ids = [Id::OutageError, Id::UnknownOutcome];
+        let levels = |level| Levels { chosen: ids.map(|id| (id, level)).into(), ..Levels::default() };
+        assert_eq!(ids.map(|id| levels(Level::Allow).of(id)), [Level::Undecided; 2]);
+        assert_eq!(ids.map(|id| levels(Level::Deny).of(id)), [Level::Deny; 2]);
     }
 
     #[test]

@@ -78,7 +78,7 @@ fn no_traffic(run: &RunFacts) -> Option<Warning> {
 }
 
 fn nothing_to_check(run: &RunFacts) -> Option<Warning> {
-    let text = "this test has nothing to check but exits and health checks, and stops all services soon after the faults \
+    let text = "this test checks only exits and health checks, and stops all services soon after the faults \
                 (`fault_phase`); give a host a `workload`, and a `check` such as your test suite (in a Compose file, under the \
                 service's `x-eraft`), as docs/testbed/COMPOSE.md shows";
     (run.has_images && !run.has_checks).then(|| Id::NothingToCheck.with(text))

@@ -335,6 +335,8 @@ pub enum Origin {
 pub enum Event<'a> {
     /// A host has sent data over TCP or UDP.
     Sent(Host, &'a [u8]),
+    /// A descendant of the [`Child`](super::Child) with this label has read data from TCP or UDP.
+    Received(u32),
     /// A packet has arrived or was lost, `age` nanoseconds after it was sent. Without `data`, it is a TCP reset.
     /// Under [`Options::traces_files`], it has the `ports` of its TCP connection.
     #[allow(missing_docs, reason = "the fields explain themselves")]

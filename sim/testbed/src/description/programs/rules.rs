@@ -6,6 +6,9 @@ use super::containers::Restart;
 use super::{Hosts, Invalid, ModelName, PLACEHOLDERS, Place, ProgramTest, Protocol, WorkloadName};
 use crate::plan::NODES_MAX;
 
+/// A shorter text in `gives_up` would occur in most lines.
+const GIVING_UP_LETTERS_MIN: usize = 3;
+
 pub(super) fn require(holds: bool, place: Place, message: &str) -> Result<(), Invalid> {
     if holds { Ok(()) } else { Err(place.invalid(message)) }
 }
@@ -87,6 +90,11 @@ impl ProgramTest {
             Place::key("crash_points"),
             "a crash test needs a command to interrupt; add `workload` to a host",
         )?;
+        for (number, text) in self.gives_up.iter().flatten().enumerate() {
+            let is_specific = text.chars().filter(|it| it.is_alphanumeric()).count() >= GIVING_UP_LETTERS_MIN;
+            let message = r#"this text could match a failed assertion too; use words that only giving up prints, such as "timed out""#;
+            require(is_specific, Place::key("gives_up").then(number), message)?;
+        }
         self.check_clients().and_then(|()| self.check_relations())
     }
 

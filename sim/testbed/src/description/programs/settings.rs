@@ -3,7 +3,6 @@
 use super::{FirstNode, Invalid, Place, ProgramTest, Protocol};
 use crate::description::commands::Command;
 use crate::description::config::{Config, DEFAULT_OUTAGE_MAX, Disks, Kind, ProgramSettings};
-use crate::warnings::{Id, Level};
 
 const INVOCATIONS: u64 = 16;
 
@@ -30,8 +29,6 @@ impl ProgramTest {
         // The clients wait for the script, so a test whose plan begins after some commands needs one.
         config.has_script = !commands.is_empty() || self.has_waits() || self.warm_up.is_some();
         let has_switches = self.switches.unwrap_or(self.crash_points.is_none());
-        // In release 0.1.7, this level was the way to let the checks decide after a workload has given up.
-        let denies_unknown_outcome = self.warnings.get(&Id::UnknownOutcome) == Some(&Level::Deny);
         let mut settings = ProgramSettings {
             disks: Disks {
                 model: self.disk_model,
@@ -42,7 +39,7 @@ impl ProgramTest {
             invocations_max: INVOCATIONS,
             outage_max: self.max_outage.map_or(DEFAULT_OUTAGE_MAX, |it| it.0),
             must_outlast_outages: self.max_outage.is_some(),
-            in_flight: self.in_flight.or(denies_unknown_outcome.then_some(true)),
+            in_flight: self.in_flight,
             bounds_recovery: self.recovers_within.is_some(),
             crash_points: self.crash_points,
             date: self.date.map(|it| it.0),
@@ -87,6 +84,7 @@ impl ProgramTest {
     }
 
     fn select_faults(&self, config: &mut Config) -> Result<(), Invalid> {
+        config.has_default_faults = self.faults.is_none();
         if self.faults.is_some() {
             config.fault_patterns = Some(Vec::new());
         } else if self.tables().map(|(_, hosts)| hosts.count()).sum::<usize>() == 1 {

@@ -19,7 +19,7 @@ use super::client::quote;
 use super::installation::Installation;
 use super::launch::Launch;
 use super::maelstrom_services::{KEY_DOES_NOT_EXIST, NOT_SUPPORTED, PRECONDITION_FAILED};
-use super::models::CasRegisters;
+use super::models::{CasRegisters, read_back};
 use super::run::Run;
 use crate::description::config::Config;
 use crate::description::programs::WorkloadName;
@@ -77,6 +77,11 @@ pub(super) fn test(mut config: Config, installation: Installation) -> Test {
     }
     // A final read without an answer would check nothing.
     config.checks.recovery = config.checks.recovery.or(last.map(|_| config.calm.unwrap_or(RECOVERY)));
+    config.read_back = match workload {
+        LinKv => read_back::<CasRegisters>(test),
+        TxnRwRegister | TxnListAppend => read_back::<Transactions<ListAppend>>(test),
+        _ => None,
+    };
     (config.final_operation, config.clients) = (last, CLIENTS);
     finish(config, installation)
 }

@@ -13,6 +13,7 @@ use eraft_checker::internal::text;
 use eraft_testbed_core::Case;
 use eraft_testbed_core::panics::Panic;
 use eraft_testbed_core::trace::{Record, Recorder, Sink};
+use eraft_testbed_core::verdict::Violation;
 use oracles::Oracles;
 
 use super::coverage::{self, Coverage};
@@ -58,6 +59,8 @@ pub(crate) struct Observer {
     pub wants_output: bool,
     /// The fault phase in nanoseconds, once the plan has begun.
     pub fault_phase: Range<u64>,
+    /// The latest failure that may or may not be a bug. It is the result of a run that has no violation.
+    doubt: Option<Violation>,
     coverage: Option<Coverage>,
     recorder: Recorder,
     nodes: BTreeMap<NodeId, Node>,
@@ -84,6 +87,7 @@ impl Observer {
             unavailable: Vec::new(),
             wants_events: has_triggers || config.has_script,
             wants_output: false,
+            doubt: None,
             coverage: None,
             fault_phase: 0..0,
             recorder: Recorder::new(trace),
@@ -190,9 +194,7 @@ impl Observer {
     /// Records a warning about `node`, or fails the run if the test denies it and one run can decide that.
     pub fn warn_of(&mut self, node: NodeId, Warning { id, text }: Warning) {
         if self.outcome.levels.of(id) == Level::Deny && id.entry().scope == Scope::Run && !self.has_failed() {
-            self.violate(node, "warning", id.class(), text);
-            // The digest does not cover the ID.
-            self.outcome.violation.iter_mut().for_each(|it| it.message += &id.tag());
+            self.violate(node, id.entry().name, "", text);
             return;
         }
         let count = self.warning_counts.entry(id).or_default();
@@ -201,6 +203,18 @@ impl Observer {
             _ => format!("more than {WARNINGS_MAX} in one run; the others are not listed"),
         };
         *count += usize::from(self.outcome.warnings.insert(id.with(text)));
+    }
+
+    /// Records a failure that the test cannot judge, with the `edit` that would decide it. The run continues, and may still find a
+    /// violation.
+    #[cfg(feature = "programs")]
+    pub fn doubt(&mut self, node: NodeId, class: &str, warning: Warning, edit: &str) {
+        if self.outcome.levels.of(warning.id) != Level::Undecided {
+            return self.warn_of(node, warning);
+        }
+        let Warning { id, text } = warning;
+        self.event(node, "note", format_args!("{text}"));
+        self.doubt = Some(violation(id.entry().name, class, format!("{text}; {edit}")));
     }
 
     /// Counts a use of `excuse`. Nothing is excused once the run has failed.
@@ -245,6 +259,11 @@ impl Observer {
             self.event(node, "violation", format_args!("{message}"));
             self.outcome.violation = Some(violation(oracle, class, message));
         }
+    }
+
+    /// Whether the run cannot pass any more.
+    pub fn has_finding(&self) -> bool {
+        self.has_failed() || self.doubt.is_some()
     }
 
     pub fn violate_history(&mut self, oracle: &str, message: String, is_undecided: bool) {
@@ -391,6 +410,9 @@ impl Observer {
 
     /// Ends the run and takes its outcome.
     pub fn finish(&mut self) -> Outcome {
+        if !self.has_failed() && self.doubt.is_some() {
+            (self.outcome.violation, self.outcome.is_undecided) = (self.doubt.take(), true);
+        }
         let keeps_trail = self.has_failed() || self.recorder.is_tracing();
         let _ = self.recorder.finish();
         let digest = self.recorder.digest();

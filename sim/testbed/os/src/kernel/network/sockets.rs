@@ -252,9 +252,19 @@ impl Network {
                 errno(if flags & libc::MSG_OOB != 0 { libc::EINVAL } else { libc::EAGAIN })
             }
             0 if family == AF_NETLINK => self.receive_route(id, call, buffers, flags, envelope),
-            IPPROTO_TCP => self.receive_tcp(id, call, buffers, flags),
-            IPPROTO_UDP => self.receive_udp(id, call, buffers, flags, envelope),
+            IPPROTO_TCP => self.receive_tcp(id, call, buffers, flags).inspect(|it| self.trace_receipt(*it)),
+            IPPROTO_UDP => {
+                self.receive_udp(id, call, buffers, flags, envelope).inspect(|it| self.trace_receipt(*it))
+            }
             _ => self.receive_local(id, call, buffers, flags, envelope),
+        }
+    }
+
+    fn trace_receipt(&mut self, bytes: usize) {
+        if let label @ 1.. = self.program().map_or(0, |program| self.process(program).label)
+            && bytes > 0
+        {
+            self.trace(crate::kernel::Event::Received(label));
         }
     }
 

@@ -80,13 +80,13 @@ impl Processes {
     }
 
     /// Adds a program with its first thread, and returns its number.
-    fn add_program(&mut self, id: usize, task: Task, tracee: Tracee, clears: usize) -> usize {
+    fn add_program(&mut self, id: usize, task: Task, tracee: Tracee, clears: usize, label: u32) -> usize {
         let (host, mut limits) = (self.host(), Limits::default());
         limits.0[RLIMIT_NOFILE as usize][0] = DESCRIPTORS_DEFAULT;
         let limits = task.parent.map_or(limits, |parent| self.process(parent).limits);
         let task = Task { started: self.time(host, false), ..task };
         let number = self.add_process(
-            Process { id, host, real: Some(tracee.process), limits, ..Process::default() },
+            Process { id, host, real: Some(tracee.process), label, limits, ..Process::default() },
             task,
         );
         self.populations[host].programs.push(number);
@@ -114,6 +114,7 @@ impl Processes {
             Task { group: id, session: id, auxiliary_vector, ..Task::default() },
             tracee,
             0,
+            label,
         );
         for (place, descriptor) in descriptors.iter().enumerate() {
             let entry = self.lookup(Fd(*descriptor)).ok().map(|id| (id, place > 2));
@@ -198,7 +199,7 @@ impl Processes {
                 is_subreaper: false,
                 ..self.task().clone()
             };
-            program = self.add_program(id, child, tracee, clears);
+            program = self.add_program(id, child, tracee, clears, self.process(program).label);
         }
         Ok((id, program))
     }

@@ -62,6 +62,8 @@ pub(crate) struct Process {
     pub host: Host,
     /// The real ID of a program.
     pub real: Option<i32>,
+    /// The label of the [`Child`](crate::kernel::Child) from which a program descends.
+    pub label: u32,
     /// The threads of a program that have not ended, beginning with the first one.
     pub threads: Vec<usize>,
     /// Its CPU time in nanoseconds. Only polling, spinning and reading a clock take time.
