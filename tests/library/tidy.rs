@@ -160,7 +160,7 @@ const CHECKER_LAYERS: Layers = &[
 ];
 
 /// The layers of `sim/testbed/src/`: utilities, the description of a test and its plan, recording and oracles, what the engines
-/// share, the engines, search and shrinking, and the commands.
+/// share, the engines, search and shrinking, campaigns, and the commands.
 const TESTBED_LAYERS: Layers = &[
     &["lock", "rng", "secrets", "spelling"],
     &["plan", "warnings", "description", "compose", "generation", "stored"],
@@ -169,6 +169,7 @@ const TESTBED_LAYERS: Layers = &[
     &["execution", "hosts"],
     TESTBED_ENGINES,
     &["search"],
+    &["campaign"],
     &["cli", "main"],
 ];
 const TESTBED_ENGINES: &[&str] = &["protocols", "services", "programs"];

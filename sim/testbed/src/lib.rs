@@ -91,6 +91,8 @@ mod services;
 
 mod search;
 
+mod campaign;
+
 mod cli;
 
 pub use cli::main;

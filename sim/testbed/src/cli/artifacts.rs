@@ -1,24 +1,22 @@
 //! The commands that work on one artifact: `replay`, `shrink`, `explain` and `keep`.
 
 use std::io::Write;
-use std::ops::ControlFlow;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::Args;
 use eraft_testbed_core::failure::Failure;
-use eraft_testbed_core::plural::{count, count_of};
+use eraft_testbed_core::plural::count;
 use eraft_testbed_core::shrink::{Effort, SECONDS_MAX, Search, ShrinkError};
 use eraft_testbed_core::trace::Reader;
 use eraft_testbed_core::verdict::Violation;
 use eraft_testbed_core::{RunResult, files, output};
 use eraft_testbed_os::interrupt;
 
-use super::excused;
-use super::parallel::unless_interrupted;
-use super::progress::Progress;
-use super::{crash_advice, paths};
+use crate::campaign::parallel::unless_interrupted;
+use crate::campaign::progress::{Progress, size, watch_shrinking};
+use crate::campaign::{crash, excused, jobs, paths};
 use crate::execution::request::{Attachment, Request};
 use crate::execution::test::{AsSubject, Test};
 use crate::plan::Plan;
@@ -194,7 +192,7 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
     }
     print_run(out, &artifact.case.plan, &outcome)?;
     if !arguments.in_process
-        && let Some(advice) = crash_advice::of_run(test, &artifact.case, &outcome)?
+        && let Some(advice) = crash::advice::of_run(test, &artifact.case, &outcome)?
     {
         output::line(out, eraft_checker::internal::text::message(&advice))?;
     }
@@ -256,32 +254,6 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
     Ok(outcome.exit_code())
 }
 
-pub(super) fn size(plan: &Plan, outcome: Option<&Outcome>) -> String {
-    let ((faults, operations), commands) = (plan.size(), plan.invocations.len());
-    let switches = outcome.map_or(plan.switches.len(), |outcome| outcome.switches.len());
-    let parts = [
-        Some(count(faults as u64, "fault")),
-        (operations > commands || commands == 0).then(|| count((operations - commands) as u64, "operation")),
-        (commands > 0).then(|| count(commands as u64, "command")),
-        (switches > 0).then(|| count_of(switches as u64, "switch", "switches")),
-        Some(count(plan.nodes().len() as u64, "node")),
-    ];
-    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
-}
-
-/// The callback of a search, which shows its progress, and ends it after a time or an interrupt.
-pub(super) fn watch_shrinking(seconds: u64) -> impl Fn(u64, &Plan) -> ControlFlow<()> + Sync {
-    let progress = Progress::new();
-    move |runs, plan| {
-        progress.show(|| format!("shrunk to {} in {}", size(plan, None), count(runs, "run")));
-        if progress.elapsed().as_secs() < seconds && !interrupt::is_requested() {
-            ControlFlow::Continue(())
-        } else {
-            ControlFlow::Break(())
-        }
-    }
-}
-
 pub(super) fn shrink(arguments: &Shrink, tests: &[Test], out: &mut impl Write) -> Result<u8, Failure> {
     let (artifact, test) = read(&arguments.artifact, tests)?;
     let named =
@@ -289,7 +261,7 @@ pub(super) fn shrink(arguments: &Shrink, tests: &[Test], out: &mut impl Write) -
     let wanted =
         artifact.violation.as_ref().ok_or_else(|| named(&"the run passed, so there is nothing to shrink"))?;
     let (subject, progress) = (AsSubject(test), watch_shrinking(arguments.seconds));
-    let effort = Effort { jobs: super::jobs(arguments.jobs), runs_max: SHRINK_RUNS_MAX };
+    let effort = Effort { jobs: jobs(arguments.jobs), runs_max: SHRINK_RUNS_MAX };
     let path = arguments.out.clone().unwrap_or_else(|| arguments.artifact.with_extension("min.json"));
     interrupt::catch();
     let mut search =
@@ -340,7 +312,7 @@ pub(super) fn explain(arguments: &Explain, tests: &[Test], out: &mut impl Write)
     // The run that draws the timeline must already know the advice.
     let advice = if artifact.case.plan.crash.is_some() && !artifact.case.plan.faults.is_empty() {
         let outcome = test.execute(&artifact.case, &Attachment::None)?;
-        crash_advice::of_run(test, &artifact.case, &outcome)?
+        crash::advice::of_run(test, &artifact.case, &outcome)?
     } else {
         None
     };

@@ -8,7 +8,9 @@ use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::{files, output};
 use libtest_mimic::{Arguments, Failed, Trial};
 
-use super::{artifacts, fuzz, paths};
+use super::{artifacts, fuzz};
+use crate::campaign::options::Options;
+use crate::campaign::paths;
 use crate::execution::request::Attachment;
 use crate::execution::test::Test;
 
@@ -25,9 +27,7 @@ pub(super) fn run(tests: Vec<Test>) -> Result<ExitCode, Failure> {
         }
         trials.push(trial(format!("{name}::seeds"), move |out| match test.config.seeds {
             0 => Ok(0),
-            seeds => {
-                fuzz::execute(&fuzz::Arguments::fixed(seeds, are_several), std::slice::from_ref(&*test), out)
-            }
+            seeds => fuzz::execute(&Options::fixed(seeds, are_several), std::slice::from_ref(&*test), out),
         }));
     }
     Ok(libtest_mimic::run(&Arguments::from_args(), trials).exit_code())

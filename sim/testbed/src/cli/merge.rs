@@ -11,8 +11,9 @@ use eraft_testbed_core::plural::count;
 use eraft_testbed_core::results::Reader;
 use eraft_testbed_core::seeds::Shard;
 
-use super::log::{self, Head};
-use super::tally::{self, Tally};
+use crate::campaign::log::{self, Head};
+use crate::campaign::tally::{self, Tally};
+use crate::campaign::{report, warn};
 use crate::stored;
 
 /// Only this many missing parts are named.
@@ -63,7 +64,7 @@ impl Part {
                 let stored: Tally = stored::bare_tally(&path).ok_or(error)?;
                 let mut tally = stored.successor();
                 tally.append(stored);
-                super::warn(format_args!(
+                warn(format_args!(
                     "{} is from an earlier release, so its test file and version cannot be checked",
                     path.display()
                 ));
@@ -128,10 +129,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     for whole in &tallies {
         whole.print_failures(out)?;
         whole.print(arguments.details, out)?;
-        output::line(
-            out,
-            format!("wrote {}", super::report::write(whole, &arguments.directories)?.display()),
-        )?;
+        output::line(out, format!("wrote {}", report::write(whole, &arguments.directories)?.display()))?;
     }
     let code = tally::conclude(&tallies, arguments.junit.as_deref(), arguments.fail_unreached)?;
     match tallies.iter().flat_map(|tally| &tally.gaps).next() {

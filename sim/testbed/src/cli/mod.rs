@@ -1,40 +1,16 @@
 //! The command line of a test binary. Without a command, it behaves like the standard test harness.
 
 mod artifacts;
-mod campaign;
-mod corpus;
 #[cfg(feature = "programs")]
 mod crash;
-mod crash_advice;
-#[cfg(feature = "programs")]
-mod crash_causes;
-#[cfg(feature = "programs")]
-mod crash_inputs;
-#[cfg(feature = "programs")]
-mod crash_review;
-#[cfg(feature = "programs")]
-mod crash_shell;
-mod excused;
 mod fuzz;
-mod groups;
 mod harness;
 mod inspect;
-mod log;
 #[cfg(all(test, feature = "programs"))]
 mod manual;
 mod merge;
-mod notices;
-mod parallel;
-mod paths;
 #[cfg(feature = "programs")]
 pub(crate) mod programs;
-mod progress;
-mod proposals;
-mod report;
-#[cfg(feature = "programs")]
-mod sweep;
-mod tally;
-mod trial;
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -44,6 +20,8 @@ use eraft_checker::internal::text;
 use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::output::Stream;
 
+use crate::campaign::options::Options;
+use crate::campaign::paths;
 use crate::description::sim::Sim;
 use crate::execution::test::{Test, WORKER_VARIABLE};
 
@@ -54,7 +32,7 @@ use crate::execution::test::{Test, WORKER_VARIABLE};
 )]
 enum Command {
     /// Run many seeds in parallel, and write an artifact for each failure.
-    Fuzz(fuzz::Arguments),
+    Fuzz(Options),
     /// Combine the results of a campaign that was split with --shard.
     Merge(merge::Arguments),
     /// Run an artifact again with the tested code's output, and compare it with the recorded run.
@@ -91,12 +69,6 @@ impl<Kind> Sim<Kind> {
 fn print_error(failure: Failure) -> ExitCode {
     let _ = writeln!(std::io::stderr(), "error: {}", text::message(&failure.message));
     ExitCode::from(failure.code)
-}
-
-/// Prints a line on standard error about one of the command's own files. It is not about the test, so it has no ID.
-fn warn(what: impl std::fmt::Display) {
-    progress::Progress::clear();
-    let _ = writeln!(std::io::stderr(), "warning: {}", text::message(&what.to_string()));
 }
 
 fn serve(test: &Test) -> Result<ExitCode, Failure> {
@@ -150,9 +122,4 @@ fn find<'a>(tests: &'a [Test], name: &str) -> Result<&'a Test, Failure> {
         let names: Vec<&str> = tests.iter().map(|test| test.config.name.as_str()).collect();
         Failure::usage(format!("this binary has no test `{name}`; its tests are: {}", names.join(", ")))
     })
-}
-
-/// Returns the requested number of jobs, or the number of CPUs.
-fn jobs(requested: Option<u16>) -> usize {
-    requested.map_or_else(eraft_testbed_core::parallel::processors, usize::from)
 }

@@ -9,7 +9,8 @@ use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::output;
 use eraft_testbed_core::output::Stream;
 
-use super::{Command, artifacts, crash, inspect, paths};
+use super::{Command, artifacts, crash, inspect};
+use crate::campaign::paths;
 use crate::compose;
 use crate::execution::request::Attachment;
 use crate::execution::test::{Test, WORKER_VARIABLE};

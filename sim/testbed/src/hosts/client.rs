@@ -13,7 +13,7 @@ use super::shared::Shared;
 use crate::description::workload::Workload;
 use crate::lock::lock;
 use crate::plan::{NodeId, RequestId, host_name};
-use crate::recording::clients::{BACKOFF, Clients};
+use crate::recording::clients::Clients;
 use crate::recording::observer::Observer;
 
 /// One attempt of an operation.
@@ -131,7 +131,8 @@ impl<W: Workload> Client<W> {
                 true => clients.reject(id, node, observer),
                 false => observer.event(node, "answer", format_args!("request {id} fails: {text}")),
             });
-            sleep(Duration::from_nanos(BACKOFF)).await;
+            let pause = lock(&self.clients).pause(id);
+            sleep(Duration::from_nanos(pause)).await;
         }
     }
 }

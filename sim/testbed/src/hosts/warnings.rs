@@ -43,6 +43,7 @@ impl Shared {
             (_, Some(Excuse::Shutdown)) if has_crashed => {
                 (Id::ShutdownCrash, format!("{name} {how} during its shutdown"))
             }
+            (Origin::Daemon, _) if has_crashed => (Id::ChildCrash, format!("the daemon {name} {how}")),
             (Origin::Daemon, Some(excuse)) if has_error => {
                 return self.excuse_exit(observer, host, &format!("the daemon {name}"), *status, excuse);
             }

@@ -116,11 +116,18 @@ impl<'a> Runner<'a> {
 
     /// Lists the commands among the properties, so that one that never runs is reported.
     pub fn declare_commands(&self) {
-        // The preparation is a run of its own, and a crash test never lets its workload finish.
-        let is_expected = |it: &&Command| {
-            it.stage != Stage::Prepare && (self.settings.crash_points.is_none() || !it.stage.is_workload())
-        };
-        self.settings.commands.iter().filter(is_expected).for_each(|command| self.record(command, |_| {}));
+        // The preparation is a run of its own.
+        let expected = self
+            .settings
+            .commands
+            .iter()
+            .filter(|it| it.stage != Stage::Prepare && self.is_meant_to_finish(it));
+        expected.for_each(|command| self.record(command, |_| {}));
+    }
+
+    /// A crash test interrupts its workload.
+    fn is_meant_to_finish(&self, command: &Command) -> bool {
+        self.settings.crash_points.is_none() || !command.stage.is_workload()
     }
 
     /// The commands of a stage, each on all hosts that have it.
@@ -557,7 +564,9 @@ impl<'a> Runner<'a> {
         let timeout = health_check.map(|it| it.timeout);
         let kill_at = timeout.map(|timeout| kernel::now() + timeout.as_nanos() as u64);
         self.running.insert(label, Running { kill_at, ..running });
-        self.record(&self.settings.commands[command], |property| property.begun_in = 1);
+        if self.is_meant_to_finish(&self.settings.commands[command]) {
+            self.record(&self.settings.commands[command], |property| property.begun_in = 1);
+        }
         kernel.spawn(host, move || {
             let result = run.installation.commands[command]
                 .run_command(&run, label)

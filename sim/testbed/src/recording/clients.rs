@@ -18,6 +18,9 @@ const ROUNDS: usize = 2;
 const SCRIPTED_IDS: RequestId = 1_000_001;
 /// The pause before a rejected operation is retried, in nanoseconds.
 pub(crate) const BACKOFF: u64 = 20 * MS;
+/// The pause between the attempts of a final read grows to this multiple of [`BACKOFF`].
+#[cfg(feature = "tokio")]
+const PAUSES_MAX: usize = 25;
 
 struct Call<W: Workload> {
     planned: Operation,
@@ -246,6 +249,18 @@ impl<W: Workload> Clients<W> {
         let shown = || format!("request {id}: {}", W::describe_request(&call.op));
         observer.event_shown_as(node, "request", format_args!("request {id}: {:?}", call.op), shown);
         Some((node, call.op.clone()))
+    }
+
+    /// The pause before the next attempt of an operation that has failed, in nanoseconds.
+    #[cfg(feature = "tokio")]
+    pub fn pause(&self, id: RequestId) -> u64 {
+        // A read may be repeated for a minute, and each attempt costs real time.
+        BACKOFF
+            * self
+                .calls
+                .get(&id)
+                .filter(|call| call.reads_back)
+                .map_or(1, |call| call.attempts.min(PAUSES_MAX) as u64)
     }
 
     /// Records a result. It also counts if it arrives after the timeout.

@@ -86,9 +86,9 @@ catalogue! {
     StaysDown = "stays-down", Undecided, Run, Lenient,
         "A program without a restart policy has exited during a long outage. Let it keep trying, or give it `restart`.";
     ChildCrash = "child-crash", Deny, Run, Lenient,
-        "A child process has crashed, for example with `SIGSEGV`, and its parent has continued. Find the cause with `run`.";
-    DaemonExit = "daemon-exit", Deny, Run, Lenient,
-        "A background process has crashed or exited with an error. Find the cause with `run`.";
+        "A child process or a background process has crashed, for example with `SIGSEGV`. Find the cause with `run`.";
+    DaemonExit = "daemon-exit", Undecided, Run, Strict,
+        "A background process has exited with an error. Make it the `command` of a host, or let its parent wait for it.";
     ShutdownCrash = "shutdown-crash", Deny, Run, Lenient,
         "A program has crashed after `SIGTERM`. Find the cause with `run`.";
     ExcusedCrash = "excused-crash", Deny, Run, Lenient,
@@ -102,7 +102,7 @@ catalogue! {
     PeriodicExit = "periodic-exit", Undecided, Run, Lenient,
         "A program keeps exiting with an error after long runs, although the checks pass. If it is recycled on purpose, let it exit with status 0.";
     RestartLoop = "restart-loop", Deny, Run, Lenient,
-        "A program was still exiting after each start when its run ended. Its output in `run` has the cause.";
+        "A program keeps exiting after the faults. This fails the run at any level; its output in `run` has the cause.";
     BackgroundServer = "background-server", Undecided, Run, Lenient,
         "A service has exited with status 0 like a server that daemonizes. Keep the server in the foreground.";
     NoHealthCheck = "no-health-check", Warn, EveryRun, Strict,

@@ -2,13 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::ops::ControlFlow;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use eraft_testbed_core::plural::{count, count_of};
+use eraft_testbed_os::interrupt;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::lock::lock;
+use crate::plan::Plan;
+use crate::recording::outcome::Outcome;
 
 /// The time between two updates of a terminal's last line, and that between two lines in a log.
 const INTERVALS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(10)];
@@ -17,7 +22,7 @@ const SLOW_RUN: Duration = Duration::from_secs(20);
 /// The last line of the terminal, while it shows progress.
 static LINE: Mutex<Option<ProgressBar>> = Mutex::new(None);
 
-pub(super) struct Progress {
+pub(crate) struct Progress {
     begun: Instant,
     shown: Mutex<Instant>,
     is_terminal: bool,
@@ -64,7 +69,7 @@ impl Progress {
 }
 
 /// Names a seed whose run takes long. Results come in order, so it delays all other progress.
-pub(super) struct SlowRuns {
+pub(crate) struct SlowRuns {
     /// The start of each run in progress, by its seed.
     running: Arc<Mutex<BTreeMap<u64, Instant>>>,
     /// Dropping it ends the thread.
@@ -101,6 +106,32 @@ impl SlowRuns {
 impl Drop for Progress {
     fn drop(&mut self) {
         Self::clear();
+    }
+}
+
+pub(crate) fn size(plan: &Plan, outcome: Option<&Outcome>) -> String {
+    let ((faults, operations), commands) = (plan.size(), plan.invocations.len());
+    let switches = outcome.map_or(plan.switches.len(), |outcome| outcome.switches.len());
+    let parts = [
+        Some(count(faults as u64, "fault")),
+        (operations > commands || commands == 0).then(|| count((operations - commands) as u64, "operation")),
+        (commands > 0).then(|| count(commands as u64, "command")),
+        (switches > 0).then(|| count_of(switches as u64, "switch", "switches")),
+        Some(count(plan.nodes().len() as u64, "node")),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}
+
+/// The callback of a search, which shows its progress, and ends it after a time or an interrupt.
+pub(crate) fn watch_shrinking(seconds: u64) -> impl Fn(u64, &Plan) -> ControlFlow<()> + Sync {
+    let progress = Progress::new();
+    move |runs, plan| {
+        progress.show(|| format!("shrunk to {} in {}", size(plan, None), count(runs, "run")));
+        if progress.elapsed().as_secs() < seconds && !interrupt::is_requested() {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
     }
 }
 

@@ -23,7 +23,7 @@ const TIMELINES_MAX: usize = 24;
 /// a group has an unshrunk one.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Exhibit {
+pub(crate) struct Exhibit {
     pub fingerprint: String,
     /// What the failure needs, if its plan has been shrunk.
     pub needs: Option<Vec<String>>,
@@ -58,7 +58,7 @@ impl Exhibit {
 }
 
 /// Writes the timeline of each exhibit that has none beside its artifact in `directory`.
-pub(super) fn draw(test: &Test, directory: &Path, exhibits: &mut [Exhibit]) -> Result<(), Failure> {
+pub(crate) fn draw(test: &Test, directory: &Path, exhibits: &mut [Exhibit]) -> Result<(), Failure> {
     for exhibit in exhibits.iter_mut().filter(|it| can_repeat(&it.fingerprint)).take(TIMELINES_MAX) {
         // The directory of a resumed campaign may have been moved, or cleaned up.
         let path = directory.join(exhibit.artifact.file_name().unwrap_or_default());
@@ -180,7 +180,7 @@ fn render(tally: &Tally, directories: &[PathBuf]) -> String {
 }
 
 /// Writes the report into the first of `directories`, and returns its path.
-pub(super) fn write(tally: &Tally, directories: &[PathBuf]) -> Result<PathBuf, Failure> {
+pub(crate) fn write(tally: &Tally, directories: &[PathBuf]) -> Result<PathBuf, Failure> {
     let test = Path::new(&tally.test)
         .strip_prefix(&directories[0])
         .ok()

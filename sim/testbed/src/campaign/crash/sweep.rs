@@ -13,14 +13,14 @@ use eraft_testbed_core::shrink::{Effort, RUNS_MAX, Search, ShrinkError};
 use eraft_testbed_core::{Case, RunResult, output};
 use eraft_testbed_os::interrupt;
 
-use super::crash_advice::{DOWN_MS, OldState, REJECTS_OLD_STATE};
-use super::crash_causes::Causes;
-use super::crash_review::Review;
-use super::progress::Progress;
-use super::report::{self, Exhibit};
-use super::tally::{ARTIFACTS_MAX, Failed, Tally};
-use super::trial::run_twice;
-use super::{artifacts, parallel, paths};
+use super::advice::{DOWN_MS, OldState, REJECTS_OLD_STATE};
+use super::causes::Causes;
+use super::review::Review;
+use crate::campaign::progress::{Progress, watch_shrinking};
+use crate::campaign::report::{self, Exhibit};
+use crate::campaign::tally::{ARTIFACTS_MAX, Failed, Tally};
+use crate::campaign::trial::run_twice;
+use crate::campaign::{parallel, paths};
 use crate::execution::request::Attachment;
 use crate::execution::test::{AsSubject, Test};
 use crate::lock::lock;
@@ -39,7 +39,7 @@ const REPEATED_ONE_IN: u64 = 50;
 /// The most failed states that `--keep-going` tries again at later crash points.
 const RETRIES_MAX: u64 = 48;
 
-pub(super) struct Options {
+pub(crate) struct Options {
     pub kind: FaultKind,
     pub samples: u32,
     pub keeps_going: bool,
@@ -81,7 +81,7 @@ struct Covered {
     complete: u64,
 }
 
-pub(super) struct Sweep<'a, W> {
+pub(crate) struct Sweep<'a, W> {
     options: &'a Options,
     test: &'a Test,
     /// The case without a fault.
@@ -318,7 +318,7 @@ impl<'a, W: Write> Sweep<'a, W> {
             failed.print(&self.tally.test, self.out)?;
         }
         let subject = self.causes.confined(AsSubject(self.test), &case.plan, outcome);
-        let watch = artifacts::watch_shrinking(SHRINK_SECONDS);
+        let watch = watch_shrinking(SHRINK_SECONDS);
         let shrink = || {
             let effort = Effort { jobs: self.options.jobs, runs_max: RUNS_MAX };
             let mut search = Search::new(&subject, case.clone(), &fingerprint, effort, &watch)?;

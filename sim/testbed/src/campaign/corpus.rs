@@ -27,10 +27,10 @@ use crate::stored::RELEASE;
 /// The maximum number of plans that a campaign keeps, and that it runs again.
 const PLANS_MAX: usize = 128;
 /// The extension of a shrunk failure.
-pub(super) const SHRUNK: &str = "group.json";
+pub(crate) const SHRUNK: &str = "group.json";
 
 /// A case that a campaign runs before its seeds.
-pub(super) struct Entry {
+pub(crate) struct Entry {
     pub trial: Trial,
     pub file: PathBuf,
     /// Whether the case has failed by differing from its second run.
@@ -39,7 +39,7 @@ pub(super) struct Entry {
     pub guides: bool,
 }
 
-pub(super) struct Corpus<'a> {
+pub(crate) struct Corpus<'a> {
     test: &'a Test,
     directory: PathBuf,
     /// The file of this part's plans.
@@ -47,7 +47,7 @@ pub(super) struct Corpus<'a> {
 }
 
 /// The name of an artifact, made unique by the hash of a case.
-pub(super) fn unique_name(artifact: &Artifact, case: &Case<Plan>) -> String {
+pub(crate) fn unique_name(artifact: &Artifact, case: &Case<Plan>) -> String {
     let name = artifact.file_name();
     format!("{}-{:08x}.json", name.trim_end_matches(".json"), trial::hash(case) as u32)
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use eraft_testbed_core::shrink::{Effort, Search, ShrinkError};
 use eraft_testbed_core::{Case, RunError};
 
-use super::artifacts::watch_shrinking;
 use super::parallel::unless_interrupted;
+use super::progress::watch_shrinking;
 use super::tally::Tally;
 use super::trial::{Origin, Trial};
 use crate::execution::test::{AsSubject, Test};
@@ -49,11 +49,11 @@ fn needs(plan: &Plan, outcome: &Outcome) -> Vec<String> {
     all.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-pub(super) fn describe(needs: &[String]) -> String {
+pub(crate) fn describe(needs: &[String]) -> String {
     if needs.is_empty() { "no fault".to_owned() } else { needs.join(" + ") }
 }
 
-pub(super) struct Shrunk {
+pub(crate) struct Shrunk {
     pub needs: Vec<String>,
     pub case: Case<Plan>,
     pub outcome: Outcome,
@@ -63,7 +63,7 @@ pub(super) struct Shrunk {
     pub is_partial: bool,
 }
 
-pub(super) struct Grouper {
+pub(crate) struct Grouper {
     pub jobs: usize,
     /// The maximum number of groups of each kind of failure.
     pub limit: usize,

@@ -19,13 +19,13 @@ use crate::execution::test::Test;
 use crate::stored;
 
 /// The end of a log's name.
-pub(super) const SUFFIX: &str = ".results";
+pub(crate) const SUFFIX: &str = ".results";
 /// Fast runs that pass share a line, which is written after a hundredth of the campaign's time so far, within these limits.
 const INTERVALS: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(5)];
 
 /// Identifies a campaign, so that the results of different ones are never mixed.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Head {
+pub(crate) struct Head {
     version: String,
     pub test: String,
     /// A hash of the test file and its copies. A Rust test has none, so the plan of one seed stands for its settings.
@@ -94,7 +94,7 @@ struct Line {
 }
 
 /// Adds up the lines of a log.
-pub(super) fn total(head: &Head, reader: &mut Reader) -> Result<Tally, LogError> {
+pub(crate) fn total(head: &Head, reader: &mut Reader) -> Result<Tally, LogError> {
     let mut total = head.tally();
     while let Some(Line { tally, .. }) = reader.read()? {
         total.append(tally);
@@ -103,7 +103,7 @@ pub(super) fn total(head: &Head, reader: &mut Reader) -> Result<Tally, LogError>
 }
 
 /// Whether a campaign is writing a log. A worker that is being started holds the lock of a killed campaign for a moment longer.
-pub(super) fn is_running(path: &Path) -> bool {
+pub(crate) fn is_running(path: &Path) -> bool {
     let is_still_written = |attempt: u32| {
         std::thread::sleep(Duration::from_millis(10) * attempt);
         results::is_written(path)
@@ -111,12 +111,12 @@ pub(super) fn is_running(path: &Path) -> bool {
     (0..10).all(is_still_written)
 }
 
-pub(super) fn path(directory: &Path, test: &str, shard: Option<Shard>) -> PathBuf {
+pub(crate) fn path(directory: &Path, test: &str, shard: Option<Shard>) -> PathBuf {
     let part = shard.map_or(String::new(), |it| format!("-{}-of-{}", it.part, it.parts));
     directory.join(files::file_word(&format!("{test}{part}")) + SUFFIX)
 }
 
-pub(super) struct Log {
+pub(crate) struct Log {
     pub head: Head,
     /// The sum of all lines.
     pub total: Tally,

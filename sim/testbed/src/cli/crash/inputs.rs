@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::io::IsTerminal;
 use std::path::{Component, Path, PathBuf};
 
-use super::crash_shell::Shell;
+use super::shell::Shell;
 use crate::description::programs::ProgramTest;
 use crate::programs::{can_copy, scripts, shim, words};
 use crate::recording::outcome::Outcome;

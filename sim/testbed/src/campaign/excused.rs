@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::warnings::Excuse;
 
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Excused {
+pub(crate) struct Excused {
     /// The keys are names, because stored results may have excuses that no longer exist.
     uses: BTreeMap<String, u64>,
     /// The number of runs with an excuse that is not routine.
@@ -53,7 +53,7 @@ impl Excused {
 }
 
 /// The line that counts the excused failures of one run, if it has any.
-pub(super) fn of_run(uses: &BTreeMap<Excuse, u64>) -> Option<String> {
+pub(crate) fn of_run(uses: &BTreeMap<Excuse, u64>) -> Option<String> {
     let uses = named(uses);
     let failures: Vec<_> = uses.iter().filter(|(name, _)| !is_routine(name)).collect();
     (!failures.is_empty()).then(|| format!("excused: {}", list(&failures)))

@@ -14,7 +14,7 @@ const LINES_MAX: usize = 3;
 const ERROR_WORDS: [&str; 7] = ["corrupt", "damaged", "error", "fail", "invalid", "malformed", "traceback"];
 
 /// Returns the warnings about the line of a check, and about its run without a fault.
-pub(super) fn of_check(line: &str, report: &CrashReport) -> Vec<Warning> {
+pub(crate) fn of_check(line: &str, report: &CrashReport) -> Vec<Warning> {
     let mut warnings = Vec::new();
     // A pattern that never matches this output turns the check off.
     if let Some(lines) = &report.read_output {
@@ -35,7 +35,7 @@ pub(super) fn of_check(line: &str, report: &CrashReport) -> Vec<Warning> {
 }
 
 #[derive(Default)]
-pub(super) struct Review {
+pub(crate) struct Review {
     /// The lines that the check prints before and after the command, without a fault.
     usual_lines: BTreeSet<String>,
     /// The one line that it prints in all of those runs, if it prints nothing else in any.

@@ -17,14 +17,14 @@ use crate::plan::Plan;
 const LAG: u64 = 64;
 
 /// The number of first runs that depend on no result. A campaign on several hosts of programs often has fewer than [`LAG`] runs.
-pub(super) fn first_runs(config: &Config) -> u64 {
+pub(crate) fn first_runs(config: &Config) -> u64 {
     if config.distributed().is_some() { 2 } else { LAG }
 }
 
 /// A case, or `None` for the plan of the position's seed.
 type Proposal = Option<Case<Plan>>;
 
-pub(super) struct Proposals {
+pub(crate) struct Proposals {
     first: u64,
     /// The proposals that have not been taken, and whether the campaign is over.
     state: Mutex<(BTreeMap<u64, Proposal>, bool)>,

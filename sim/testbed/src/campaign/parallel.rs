@@ -8,7 +8,7 @@ use eraft_testbed_os::interrupt;
 
 /// Does `work` for each position, and passes the results in order to `each`, which returns whether to continue. `on_break` must wake
 /// any work that waits for `each`.
-pub(super) fn run<T: Send>(
+pub(crate) fn run<T: Send>(
     jobs: usize,
     is_stopped: impl Fn() -> bool + Sync,
     work: impl Fn(u64) -> Option<Result<T, RunError>> + Sync,
@@ -30,6 +30,6 @@ pub(super) fn run<T: Send>(
 }
 
 /// An interrupt cancels the runs in progress, which then end with errors. The results so far must still be reported.
-pub(super) fn unless_interrupted<E>(result: Result<(), E>) -> Result<(), E> {
+pub(crate) fn unless_interrupted<E>(result: Result<(), E>) -> Result<(), E> {
     if interrupt::is_requested() { Ok(()) } else { result }
 }

@@ -53,7 +53,7 @@ struct Intact {
 
 /// Each group is named by the fingerprint under which the reports count its failures.
 #[derive(Default)]
-pub(super) struct Causes {
+pub(crate) struct Causes {
     known: Vec<(Cause, String)>,
     /// The results at the points that have been tried without losses. `None` is a pass.
     intact: BTreeMap<u64, Option<Intact>>,
@@ -101,7 +101,7 @@ impl Causes {
 }
 
 /// A test that counts only the failures from a crash point on, and only those with a symptom if it has one.
-pub(super) struct Confined<'a> {
+pub(crate) struct Confined<'a> {
     pub test: AsSubject<'a>,
     first_point: u64,
     symptom: Option<String>,

@@ -27,13 +27,13 @@ use crate::warnings::{Id, Level, Levels, Warning};
 /// Without `--details`, the summary names at most this many properties that were missed.
 const MISSED_LISTED_MAX: usize = 50;
 /// The maximum number of artifacts for the failures of one kind.
-pub(super) const ARTIFACTS_MAX: usize = 100;
+pub(crate) const ARTIFACTS_MAX: usize = 100;
 
 /// The results of some runs. A new counter is filled in [`Tally::add`] and added up in [`Tally::add_counts`]; the results log,
 /// `--resume` and `merge` need nothing else.
 #[derive(Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Tally {
+pub(crate) struct Tally {
     pub test: String,
     pub first_seed: u64,
     pub shard: Shard,
@@ -97,7 +97,7 @@ pub(super) struct Tally {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Failed {
+pub(crate) struct Failed {
     pub seed: u64,
     pub verdict: Verdict,
     pub violation: Violation,
@@ -141,7 +141,7 @@ impl Failed {
 
 /// Writes the JUnit report of several campaigns, and returns their exit code. A violation (1) outranks an undecided run and an
 /// incomplete campaign (5).
-pub(super) fn conclude(
+pub(crate) fn conclude(
     tallies: &[Tally],
     junit: Option<&Path>,
     fails_unreached: bool,
@@ -438,9 +438,8 @@ impl Tally {
 
     /// The warnings that the test does not allow.
     fn notices(&self, fails_unreached: bool) -> Vec<Notice> {
-        // A failure cuts its run short.
-        let has_failed = self.failures.iter().any(|it| it.verdict == Verdict::Fail);
-        let is_whole = self.runs > 0 && !has_failed && !self.is_part;
+        // A run that has not passed may be the reason why something is missing.
+        let is_whole = self.runs > 0 && self.failures.is_empty() && !self.is_part;
         let mut all = if is_whole { self.unexercised() } else { Vec::new() };
         let has_passed = self.runs > self.failures.len() as u64 && !self.is_part;
         all.extend(self.occurrences.counted(has_passed.then_some(self.runs)));

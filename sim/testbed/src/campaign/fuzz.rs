@@ -12,9 +12,9 @@ use eraft_testbed_core::{Case, RunError, RunResult, files, output};
 use eraft_testbed_os::interrupt;
 
 use super::corpus::{self, Corpus, Entry};
-use super::fuzz::{Arguments, Caller, Strategy, TimeUsed, annotated_file};
 use super::groups::Grouper;
 use super::log::Log;
+use super::options::{Caller, Options, Strategy, TimeUsed, annotated_file};
 use super::progress::{Progress, SlowRuns};
 use super::proposals::{Proposals, first_runs};
 use super::report::{self, Exhibit};
@@ -38,7 +38,7 @@ const KEEP_INTERVAL: Duration = Duration::from_secs(30);
 const DRAWING_GRACE: Duration = Duration::from_secs(5);
 
 struct Campaign<'a, W> {
-    arguments: &'a Arguments,
+    options: &'a Options,
     test: &'a Test,
     out: &'a mut W,
     log: Log,
@@ -57,25 +57,25 @@ struct Campaign<'a, W> {
     progress: Progress,
 }
 
-pub(super) fn run(
-    arguments: &Arguments,
+pub(crate) fn run(
+    options: &Options,
     test: &Test,
     is_only_test: bool,
     out: &mut impl Write,
 ) -> Result<Tally, Failure> {
-    let shard = arguments.shard.unwrap_or(Shard::WHOLE);
-    let corpus = arguments.corpus.as_deref().map(|root| Corpus::open(root, test, shard)).transpose()?;
-    let log = arguments.open_log(test)?;
+    let shard = options.shard.unwrap_or(Shard::WHOLE);
+    let corpus = options.corpus.as_deref().map(|root| Corpus::open(root, test, shard)).transpose()?;
+    let log = options.open_log(test)?;
     log.total.print_failures(out)?;
     // The seeds of a crash test already cover all of its cases.
-    let guides = arguments.search == Strategy::Guided
+    let guides = options.search == Strategy::Guided
         && (log.head.seed_at(first_runs(&test.config)).is_some() || corpus.is_some())
         && !test.config.kind.is_crash_test();
     let mut campaign = Campaign {
-        arguments,
+        options,
         test,
         out,
-        limit: arguments.limit(&log.head).map(|limit| limit - log.seconds_used()),
+        limit: options.limit(&log.head).map(|limit| limit - log.seconds_used()),
         begun: Instant::now(),
         shrinking_time: Duration::ZERO,
         guide: guides.then(|| Guide::new(test, log.total.outage_costs)),
@@ -104,11 +104,11 @@ impl<W: Write> Campaign<'_, W> {
             .total
             .failures
             .iter()
-            .any(|it| it.verdict == Verdict::Fail && self.arguments.stops_at(&it.violation.fingerprint))
+            .any(|it| it.verdict == Verdict::Fail && self.options.stops_at(&it.violation.fingerprint))
     }
 
     fn jobs(&self) -> usize {
-        super::jobs(self.arguments.jobs)
+        super::jobs(self.options.jobs)
     }
 
     fn attachment(&self) -> Attachment {
@@ -153,11 +153,11 @@ impl<W: Write> Campaign<'_, W> {
 
     /// Runs cases of the corpus, of which only those that fail count as runs. Returns how many it has got through.
     fn run_entries(&mut self, entries: &[Entry], limit: Option<f64>) -> Result<usize, Failure> {
-        let (test, arguments, attachment) = (self.test, self.arguments, self.attachment());
+        let (test, options, attachment) = (self.test, self.options, self.attachment());
         let work = |position: u64| {
             let entry = entries.get(position as usize)?;
             let mut trial = entry.trial.clone();
-            trial.case.plan.continues_on_unknown = arguments.continue_on_unknown;
+            trial.case.plan.continues_on_unknown = options.continue_on_unknown;
             let run = if entry.runs_twice { run_twice } else { Test::execute };
             let outcome = run(test, &trial.case, &attachment);
             Some(Ok((entry, outcome, trial)))
@@ -193,7 +193,7 @@ impl<W: Write> Campaign<'_, W> {
     }
 
     fn run_seeds(&mut self) -> Result<(), Failure> {
-        let (test, arguments, attachment) = (self.test, self.arguments, self.attachment());
+        let (test, options, attachment) = (self.test, self.options, self.attachment());
         let (head, done) = (self.log.head.clone(), self.log.total.seeds());
         let seed_at = |position: u64| head.seed_at(done.checked_add(position)?);
         let with_seed = |position: u64| Some((position, seed_at(position)?));
@@ -209,9 +209,9 @@ impl<W: Write> Campaign<'_, W> {
             let proposal = if guides { proposals.take(position)? } else { None };
             let origin = if proposal.is_some() { Origin::Guided } else { Origin::Seed };
             let mut case = proposal.unwrap_or_else(|| test.case(seed));
-            case.plan.continues_on_unknown = arguments.continue_on_unknown;
+            case.plan.continues_on_unknown = options.continue_on_unknown;
             // The first seed always runs twice, so that even a short campaign notices nondeterminism.
-            let (percent, is_first) = (u64::from(arguments.check_determinism), (done, position) == (0, 0));
+            let (percent, is_first) = (u64::from(options.check_determinism), (done, position) == (0, 0));
             let twice = (is_first && percent > 0) || Rng::new(seed, "determinism").percent(percent);
             let execute = if twice { run_twice } else { Test::execute };
             let outcome = slow_runs.watch(seed, || execute(test, &case, &attachment));
@@ -261,7 +261,7 @@ impl<W: Write> Campaign<'_, W> {
             !outcome.is_undecided && self.grouper(fingerprint).wants(trial, outcome, &self.log.total, runs);
         self.log.unshrunk = shrinks.then(|| trial.clone());
         self.report(trial, outcome)?;
-        if !outcome.is_undecided && self.arguments.stops_at(fingerprint) {
+        if !outcome.is_undecided && self.options.stops_at(fingerprint) {
             return Ok(false);
         }
         self.shrink()?;
@@ -271,7 +271,7 @@ impl<W: Write> Campaign<'_, W> {
 
     fn show_progress(&self) {
         let total = &self.log.total;
-        if self.arguments.caller != Caller::Harness {
+        if self.options.caller != Caller::Harness {
             self.progress.show(|| format!("{}, {} failed", count(total.runs, "run"), total.failures.len()));
         }
     }
@@ -281,7 +281,7 @@ impl<W: Write> Campaign<'_, W> {
         let name = trial
             .corpus_id()
             .map_or_else(|| artifact.file_name(), |_| corpus::unique_name(artifact, &trial.case));
-        self.arguments.directory().join(name)
+        self.options.directory().join(name)
     }
 
     /// Logs a failed run. The first one of its kind gets an artifact, and is printed once a kill can no longer lose it.
@@ -333,7 +333,7 @@ impl<W: Write> Campaign<'_, W> {
                     .iter()
                     .try_for_each(|note| output::line(self.out, format!("  {note}")))?;
             }
-            if self.arguments.github {
+            if self.options.github {
                 failed.run().annotate(self.out, test, annotated_file(self.test))?;
             }
         }
@@ -354,7 +354,7 @@ impl<W: Write> Campaign<'_, W> {
             }
             _ => return None,
         };
-        let option = if self.arguments.continue_on_unknown { " --continue-on-unknown" } else { "" };
+        let option = if self.options.continue_on_unknown { " --continue-on-unknown" } else { "" };
         Some(format!("{} fuzz {} --seeds {seeds}{option}", paths::invocation(), files::shell_word(test)))
     }
 
@@ -383,7 +383,7 @@ impl<W: Write> Campaign<'_, W> {
             total: self.begun.elapsed().as_secs_f64(),
             shrinking: self.shrinking_time.as_secs_f64(),
         });
-        let (limit, seconds) = self.arguments.shrinking(self.test, fingerprint, time);
+        let (limit, seconds) = self.options.shrinking(self.test, fingerprint, time);
         Grouper { jobs: self.jobs(), limit, seconds }
     }
 
@@ -446,7 +446,7 @@ impl<W: Write> Campaign<'_, W> {
         let has_seeds = !has_stopped && self.log.head.seed_at(self.log.total.seeds()).is_some();
         let is_cut_short = interrupt::is_requested() && (has_seeds || self.log.unshrunk.is_some());
         if is_cut_short {
-            let hint = if self.arguments.caller == Caller::Fuzz { "; --resume continues it" } else { "" };
+            let hint = if self.options.caller == Caller::Fuzz { "; --resume continues it" } else { "" };
             self.log.total.gaps.push(format!("the campaign was interrupted{hint}"));
         } else if has_seeds && self.log.head.end_seed.is_some() {
             output::line(self.out, "the time ran out before the last seed")?;
@@ -463,8 +463,8 @@ impl<W: Write> Campaign<'_, W> {
                 .chain(again)
                 .try_for_each(|line| output::line(self.out, format!("  {line}")))?;
         }
-        self.log.total.print(self.arguments.details, self.out)?;
-        if self.arguments.caller != Caller::Harness {
+        self.log.total.print(self.options.details, self.out)?;
+        if self.options.caller != Caller::Harness {
             self.write_report()?;
         }
         if !is_cut_short {
@@ -477,7 +477,7 @@ impl<W: Write> Campaign<'_, W> {
         if interrupt::is_requested() {
             interrupt::allow_runs_for(DRAWING_GRACE);
         }
-        let directory = self.arguments.directory();
+        let directory = self.options.directory();
         self.log.recent.exhibits = self.log.total.exhibits.clone();
         let drawn = report::draw(self.test, &directory, &mut self.log.recent.exhibits);
         if !interrupt::is_requested() {

@@ -1,5 +1,8 @@
 //! The options of the `crash` command. It writes a test file, so its artifacts are ordinary ones.
 
+mod inputs;
+mod shell;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -13,9 +16,11 @@ use eraft_testbed_core::{files, output};
 use eraft_testbed_os::interrupt;
 use eraft_testbed_os::stored::DiskModel;
 
-use super::crash_inputs::Inputs;
-use super::sweep::{Options, Sweep};
-use super::{artifacts, crash_review, crash_shell, paths, tally};
+use self::inputs::Inputs;
+use super::artifacts;
+use crate::campaign::crash::review;
+use crate::campaign::crash::sweep::{Options, Sweep};
+use crate::campaign::{jobs, paths, tally};
 use crate::description::programs::{Hosts, ProgramTest};
 use crate::description::test_file;
 use crate::description::values::{Date, Lines, Time, Words};
@@ -283,8 +288,8 @@ impl Arguments {
         first.levels.chosen.extend(self.deny.iter().map(|id| (*id, Level::Deny)));
         let shell = inputs.shell(&description, &self.copy, &first);
         first.warnings.extend(images::take_warnings());
-        first.warnings.extend(crash_shell::warnings(&shell));
-        first.warnings.extend(crash_review::of_check(&self.check, &first.crash));
+        first.warnings.extend(shell::warnings(&shell));
+        first.warnings.extend(review::of_check(&self.check, &first.crash));
         if first.violation.is_some() {
             artifacts::print_run(out, &case.plan, &first)?;
             let artifact = Artifact::new(&undisturbed.config.name, 0, &case, &first);
@@ -327,7 +332,7 @@ impl Arguments {
             Fault::Full => FaultKind::DiskFull,
             Fault::Error => FaultKind::DiskError,
         };
-        let (limit, jobs) = (self.seconds.map(Duration::from_secs), super::jobs(self.jobs));
+        let (limit, jobs) = (self.seconds.map(Duration::from_secs), jobs(self.jobs));
         Options {
             kind,
             samples: self.rounds,

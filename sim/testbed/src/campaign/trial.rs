@@ -16,7 +16,7 @@ use crate::secrets;
 const CONFIRMATIONS: usize = 3;
 
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub(super) enum Origin {
+pub(crate) enum Origin {
     /// The plan of the seed.
     Seed,
     Guided,
@@ -27,7 +27,7 @@ pub(super) enum Origin {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Trial {
+pub(crate) struct Trial {
     /// The number by which the campaign names the run. The case may have another seed.
     pub seed: u64,
     pub origin: Origin,
@@ -41,13 +41,13 @@ impl Trial {
     }
 }
 
-pub(super) fn hash(case: &Case<Plan>) -> u64 {
+pub(crate) fn hash(case: &Case<Plan>) -> u64 {
     xxhash_rust::xxh3::xxh3_64(&serde_json::to_vec(case).unwrap_or_default())
 }
 
 /// Runs a case in two processes, the second time from a snapshot if it can have one. If their digests differ, the violation names
 /// the first event that differs. A run that is cut short by a limit has no digest to compare.
-pub(super) fn run_twice(test: &Test, case: &Case<Plan>, usual: &Attachment) -> Result<Outcome, RunError> {
+pub(crate) fn run_twice(test: &Test, case: &Case<Plan>, usual: &Attachment) -> Result<Outcome, RunError> {
     let mut first = test.execute(case, &Attachment::Trace)?;
     if first.is_cut_short() {
         return Ok(first);

@@ -10,11 +10,11 @@ use crate::recording::outcome::Outcome;
 use crate::search;
 
 /// The time for which the host is down.
-pub(super) const DOWN_MS: u64 = 10;
-pub(super) const REJECTS_OLD_STATE: &str = "the check also fails before the command has run; a fault can leave that state, so the check must accept it";
+pub(crate) const DOWN_MS: u64 = 10;
+pub(crate) const REJECTS_OLD_STATE: &str = "the check also fails before the command has run; a fault can leave that state, so the check must accept it";
 
 /// A run of the check on the state from before the command, which a kill at point 0 leaves.
-pub(super) struct OldState {
+pub(crate) struct OldState {
     pub outcome: Outcome,
     /// The kind of the test's faults.
     kind: FaultKind,
@@ -58,7 +58,7 @@ fn run_with(
 }
 
 /// The advice for a stored `case`, if it is a run of a crash test that has failed after its fault.
-pub(super) fn of_run(test: &Test, case: &Case<Plan>, outcome: &Outcome) -> Result<Option<String>, RunError> {
+pub(crate) fn of_run(test: &Test, case: &Case<Plan>, outcome: &Outcome) -> Result<Option<String>, RunError> {
     let (Some(crash), Some(fault)) = (&case.plan.crash, case.plan.faults.first()) else { return Ok(None) };
     if outcome.violation.is_none() || outcome.is_cut_short() {
         return Ok(None);

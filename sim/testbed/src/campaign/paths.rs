@@ -16,7 +16,7 @@ fn cargo_test() -> Option<(String, PathBuf)> {
 }
 
 /// The words that run this binary with a command.
-pub(super) fn invocation() -> String {
+pub(crate) fn invocation() -> String {
     let Some((name, profile)) = cargo_test() else {
         return shell_word(&std::env::args_os().next().unwrap_or_default().to_string_lossy()).into_owned();
     };
@@ -28,12 +28,12 @@ pub(super) fn invocation() -> String {
 }
 
 /// The command line that applies `command` to an artifact.
-pub(super) fn command(command: &str, artifact: &Path) -> String {
+pub(crate) fn command(command: &str, artifact: &Path) -> String {
     format!("{} {command} {}", invocation(), shell_word(&artifact.to_string_lossy()))
 }
 
 /// The default directory for artifacts: `testbed` in Cargo's target directory.
-pub(super) fn artifacts() -> PathBuf {
+pub(crate) fn artifacts() -> PathBuf {
     let target = cargo_test().and_then(|(_, profile)| Some(profile.parent()?.to_owned()));
     let directory = target.unwrap_or_else(|| "target".into()).join("testbed");
     let relative =
@@ -42,7 +42,7 @@ pub(super) fn artifacts() -> PathBuf {
 }
 
 /// Creates the directory of `--out`, and checks that it accepts files.
-pub(super) fn create_out(directory: &Path) -> Result<(), Failure> {
+pub(crate) fn create_out(directory: &Path) -> Result<(), Failure> {
     let probe = directory.join(format!(".probe-{}", std::process::id()));
     let result = fs::create_dir_all(directory).and_then(|()| fs::write(&probe, ""));
     // A job in another container may have the same process ID, and have removed it.
@@ -56,7 +56,7 @@ pub(super) fn create_out(directory: &Path) -> Result<(), Failure> {
 }
 
 /// The directory of a test's regressions. Cargo runs tests in the root of their package.
-pub(super) fn regressions(test: &str) -> PathBuf {
+pub(crate) fn regressions(test: &str) -> PathBuf {
     Path::new("tests/regressions").join(file_word(test))
 }
 

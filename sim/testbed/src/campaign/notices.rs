@@ -12,12 +12,12 @@ const LINES_MAX: usize = 3;
 
 /// For each text of each warning, the number of runs that have had it and the seed of the first one.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Occurrences(
+pub(crate) struct Occurrences(
     #[serde(deserialize_with = "crate::stored::warnings")] BTreeMap<Id, BTreeMap<String, (u64, u64)>>,
 );
 
 /// A line of the summary that qualifies its verdict.
-pub(super) struct Notice {
+pub(crate) struct Notice {
     pub id: Id,
     pub level: Level,
     pub text: String,
@@ -56,7 +56,7 @@ impl Occurrences {
 }
 
 /// The lines of the summary for `notices`, which are grouped by their IDs.
-pub(super) fn lines(notices: &[Notice], has_details: bool) -> Vec<(&'static str, String)> {
+pub(crate) fn lines(notices: &[Notice], has_details: bool) -> Vec<(&'static str, String)> {
     let (mut lines, mut hidden) = (Vec::new(), 0);
     for group in notices.chunk_by(|one, other| one.id == other.id) {
         let Notice { id, level, .. } = group[0];
