@@ -59,11 +59,22 @@ impl Declarations {
         self.texts.is_some() && self.in_flight.is_some()
     }
 
-    fn setting(&self, key: &str, value: impl std::fmt::Display) -> String {
-        if self.is_yaml {
-            format!("`{key}: {value}` under the top-level `x-eraft`")
-        } else {
-            format!("`{key} = {value}`")
+    fn setting(&self, key: &str, value: &str) -> String {
+        format!("`{key}{} {value}`", if self.is_yaml { ":" } else { " =" })
+    }
+
+    fn giving_up_edit(&self, output: &Tail) -> String {
+        let status = "let it exit with status 75 when it gives up";
+        match &self.texts {
+            Some(_) => format!("{status}, or add the line that it prints only then to `gives_up`"),
+            None if ends_with(output, &USUAL_TEXTS) => {
+                format!("set {}", self.setting("gives_up", &format!("{USUAL_TEXTS:?}")))
+            }
+            None => format!(
+                "{status} and set {}, or list the line that it prints only then, as in {}",
+                self.setting("gives_up", "[]"),
+                self.setting("gives_up", r#"["no reply"]"#)
+            ),
         }
     }
 
@@ -71,26 +82,16 @@ impl Declarations {
     pub fn edit(&self, id: Id, output: &Tail) -> String {
         let in_flight = format!(
             "set {} if the checks and workloads accept writes that were not acknowledged, and otherwise to `false`",
-            self.setting("in_flight", true)
+            self.setting("in_flight", "true")
         );
-        if id == Id::UnknownOutcome {
-            return format!(
-                "an earlier workload has given up, so this may be a bug or an unacknowledged write; to decide, {in_flight}"
-            );
-        }
-        let status = "let the command exit with status 75 when it gives up";
-        let gives_up = match &self.texts {
-            Some(_) => format!("{status}, or add its message for that to `gives_up`"),
-            None if ends_with(output, &USUAL_TEXTS) => {
-                format!("set {}", self.setting("gives_up", format_args!("{USUAL_TEXTS:?}")))
-            }
-            None => format!(
-                "set {} to the last line that it prints only when it gives up, or to `[]` and {status}",
-                self.setting("gives_up", "[\"TEXT\"]")
-            ),
+        let (doubt, edit) = if id == Id::UnknownOutcome {
+            ("an earlier workload has given up, so this may be a bug or an unacknowledged write", in_flight)
+        } else {
+            let rest = if self.in_flight.is_none() { format!("; also {in_flight}") } else { String::new() };
+            ("it may have given up, or have seen a wrong result", self.giving_up_edit(output) + &rest)
         };
-        let rest = if self.in_flight.is_none() { format!("; also {in_flight}") } else { String::new() };
-        format!("it may have given up, or have seen a wrong result; to decide, {gives_up}{rest}")
+        let place = if self.is_yaml { "; these keys belong under the top-level `x-eraft`" } else { "" };
+        format!("{doubt}; to decide, {edit}{place}")
     }
 }
 
