@@ -1,8 +1,8 @@
 //! Reads the log of Jepsen's etcd test, with tab-separated lines such as `INFO  jepsen.util - 2 :invoke :cas [3 0]`.
 //!
 //! For a cas, `:fail` means that the comparison failed. For other operations, it means that they were not executed.
-//! Lines from other loggers, the nemesis and the test runner are ignored. Newer logs append a log index to each result,
-//! as in `:ok :write 38 :hint 2`.
+//! Lines from other loggers, the nemesis and the test runner are ignored, unless they have a client's event. Newer logs
+//! append a log index to each result, as in `:ok :write 38 :hint 2`.
 //!
 //! Invariants:
 //! - A line that could be part of an event is either parsed or rejected, so no event is dropped as surrounding output.
@@ -42,15 +42,18 @@ pub(crate) fn is_for_people(text: &str) -> bool {
 /// Whether a line contains no part of an event and can be ignored.
 pub(crate) fn is_prose(text: &str) -> bool {
     let text = text.trim();
+    // Only events contain tabs.
+    let is_part = text.contains('\t') || text.contains("jepsen.util") || has_request(text);
+    !is_part && !recognises(text)
+}
+
+/// Whether `text` has the type and the operation of a client's event.
+fn has_request(text: &str) -> bool {
     let words = || text.split_whitespace();
-    let is_request = |(kind, request): (&str, &str)| {
+    words().zip(words().skip(1)).any(|(kind, request)| {
         matches!(kind, ":invoke" | ":ok" | ":fail" | ":info")
             && matches!(request, ":read" | ":write" | ":cas")
-    };
-    // Only events contain tabs.
-    let is_part =
-        text.contains('\t') || text.contains("jepsen.util") || words().zip(words().skip(1)).any(is_request);
-    !is_part && !recognises(text)
+    })
 }
 
 /// Whether `text` could be the start of a truncated log line.
@@ -72,7 +75,7 @@ pub(crate) fn read<R: BufRead>(lines: &mut Lines<R>) -> Result<History<RegisterO
             return Err(line.malformed(line.text.len() + 1, message));
         }
         let words: Vec<&str> = line.text.split_whitespace().collect();
-        if words[1] != "jepsen.util" || words.get(3) == Some(&":nemesis") {
+        if (words[1] != "jepsen.util" || words.get(3) == Some(&":nemesis")) && !has_request(&line.text) {
             continue;
         }
         add(&mut builder, line, &words[3..])?;

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+use super::{OTHER_REQUESTS, STORE_REQUESTS};
 use crate::models::event::EventType;
 use crate::read::edn::{Datum, Form, Place};
 use crate::read::lines::Malformed;
@@ -138,17 +139,16 @@ fn parse(form: &Form, last_index: &mut Option<u64>, has_transactions: bool) -> R
         None => None,
     };
     let number = match &process.datum {
-        Datum::Keyword(name) => return Ok(note(name, request, value, time, place)),
-        // JSON has no keywords, so a string can also name a client. Only `:info` events become notes, so that client
-        // operations are never dropped silently.
-        Datum::Text(name) if kind_of == EventType::Info && name.parse::<u64>().is_err() => {
+        Datum::Keyword(name) | Datum::Text(name)
+            if name.parse::<u64>().is_err() && is_note(name, kind_of, request) =>
+        {
             return Ok(note(name, request, value, time, place));
         }
         Datum::Text(name) => name.parse().ok(),
         _ => natural(process),
     };
     let message =
-        || format!("expected a process number or a keyword such as :nemesis, found {}", shown(process));
+        || format!("expected a process number, found {}; give every client a number", shown(process));
     let number = number.ok_or_else(|| process.place.malformed(message()))?;
     let name =
         word(request).ok_or_else(|| request.place.malformed("expected an operation name, such as :read"))?;
@@ -183,6 +183,14 @@ fn parse(form: &Form, last_index: &mut Option<u64>, has_transactions: bool) -> R
         }
     }
     Ok(Entry::Event(told))
+}
+
+/// Whether an event of the process `name` is certainly not a client's. A client's operation cannot start with `:info`, unless it
+/// is a transaction in a history without invocations.
+fn is_note(name: &str, kind: EventType, request: &Form) -> bool {
+    let request = word(request).unwrap_or_default();
+    let is_client_request = STORE_REQUESTS.contains(&request) || OTHER_REQUESTS.contains(&request);
+    request != "txn" && (kind == EventType::Info || name == "nemesis" && !is_client_request)
 }
 
 /// Returns the name, the key and the value of a micro-operation. A read may omit its value, which is then `nil`.

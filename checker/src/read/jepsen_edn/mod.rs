@@ -6,7 +6,7 @@
 //!
 //! Invariants:
 //! - As in Jepsen, `:fail` means that the operation did not take effect. This includes `:cas`.
-//! - Events of a non-numeric process, such as the nemesis, become notes.
+//! - Events of a non-numeric process, such as the nemesis, become notes. One that could be a client's is an error.
 
 pub(super) mod entry;
 mod meaning;
