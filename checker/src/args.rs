@@ -35,11 +35,10 @@ More examples:
   eraft-check completion bash > /etc/bash_completion.d/eraft-check
 
 Exit codes:
-  0  every history is linearizable, or has the required isolation
+  0  every history was checked, and is linearizable or has the required isolation
   1  at least one history has a violation
-  2  a history is unreadable or has no successful operation, or the command line is invalid
-  5  a history is undecided, because a limit was reached or no transaction depends on another;
-     with --require-proof, also if its transactions are valid but unproved
+  2  a history is unreadable, or the command line is invalid
+  5  a history is undecided; the output says why, and what would decide it
   70 internal error";
 
 /// Checks recorded histories for linearizability, or for the isolation of their transactions.
@@ -66,7 +65,16 @@ pub struct Args {
     #[arg(long, value_name = "MODEL", value_delimiter = ',', conflicts_with_all = ["follow", "witness", "verify"])]
     pub consistency: Vec<Consistency>,
 
-    /// Exit with 5 if transactions show no anomaly, but are not proved to satisfy the consistency models.
+    /// Exit with 0 if transactions show no anomaly, but are not proved to satisfy the consistency models. Such a history can
+    /// contain a violation.
+    #[arg(long)]
+    pub allow_unproved: bool,
+
+    /// Exit with 0 if a history checks nothing, for example because it is empty or all its reads failed.
+    #[arg(long)]
+    pub allow_empty: bool,
+
+    /// Exit with 5 if transactions are unproved. This is the default, and overrides --allow-unproved.
     #[arg(long)]
     pub require_proof: bool,
 
@@ -74,7 +82,7 @@ pub struct Args {
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
     pub initial: Option<String>,
 
-    /// Input format. Any value other than auto also accepts a history in which no operation succeeded.
+    /// Input format.
     #[arg(long, default_value = "auto")]
     pub format: Format,
 
@@ -82,6 +90,15 @@ pub struct Args {
     /// own order, and each file has its own processes.
     #[arg(long, conflicts_with_all = ["follow", "witness", "verify"])]
     pub order_by_time: bool,
+
+    /// Check each file on its own, in the order of its lines, whatever its times say. Without this option or
+    /// --order-by-time, a history is undecided if the two orders give different verdicts.
+    #[arg(long, conflicts_with = "order_by_time")]
+    pub order_by_line: bool,
+
+    /// Confirm that all times have the same unit and origin, although some lie far apart.
+    #[arg(long)]
+    pub same_clock: bool,
 
     /// With --order-by-time, the largest difference between any two clocks, such as 250us or 5ms. Zero by default. A read
     /// that is stale by up to this time can pass.
@@ -299,7 +316,7 @@ impl Args {
         }
     }
 
-    /// Suggests a higher limit for a history that is undecided for `reason`.
+    /// Suggests how to decide a history that has reached a limit for `reason`.
     pub fn remedy(&self, reason: &str) -> String {
         let option = if reason.contains(TIME_IS_UP) {
             format!("--timeout {}s", (self.timeout.as_secs() + 1).saturating_mul(MORE_TIME))
@@ -307,6 +324,8 @@ impl Args {
             format!("--memory {}MiB", (self.memory >> 20).max(1).saturating_mul(MORE_MEMORY))
         } else if let Some(steps) = self.steps.filter(|_| reason.contains("the step limit")) {
             format!("--steps {}, or omit --steps", steps.saturating_mul(MORE_STEPS))
+        } else if self.follow && !reason.contains("check the complete history") {
+            return "; check the complete history, without --follow".to_owned();
         } else {
             return String::new();
         };

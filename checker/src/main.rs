@@ -5,25 +5,26 @@
 //! `github`) also report unreadable files, and label them as such.
 
 mod args;
+mod input;
+mod judge;
 mod output;
 mod times;
 
-use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, Write};
+use std::io::{self, BufWriter, Write};
 use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::Instant;
 
-use eraft_checker::internal::merge::{Merge, MergeError, Merged};
+use eraft_checker::internal::merge::Merged;
 use eraft_checker::internal::text::escaped;
-use eraft_checker::{AnyHistory, Format, Recording, Report, Verdict, transactions};
+use eraft_checker::{AnyHistory, Recording, Report, Verdict, transactions};
 use same_file::Handle;
 
 use crate::args::{Args, Command, Generate};
-use crate::output::{Checked, Counts, Outcome, Refused, print};
-use crate::times::{Backwards, Ordered, excessive_allowance};
+use crate::input::{Input, history_in};
+use crate::judge::ByLine;
+use crate::output::{Checked, Outcome, Refused, print};
 
 /// Exit codes, shared with the project's other commands.
 mod exit {
@@ -72,30 +73,44 @@ fn run(args: &Args) -> u8 {
         note(&message);
         return exit::MALFORMED;
     }
+    let is_read_once = args.order_by_line || args.order_by_time && args.clock_error.is_none();
+    let inputs: Vec<Input> = args.histories.iter().map(|name| Input::new(name, is_read_once)).collect();
     if let Some(witness) = &args.verify {
-        return verify(&args.histories[0], witness, args);
+        return verify(&inputs[0], witness, args);
     }
     let (mut checked, mut refused) = (Vec::new(), Vec::new());
-    let mut codes = Vec::new();
-    let files_per_history = if args.order_by_time { args.histories.len() } else { 1 };
-    for files in args.histories.chunks(files_per_history) {
-        let name = name_of(files);
-        match check_history(files, &name, args) {
-            Ok((result, extras)) => {
-                codes.push(code_of(result.verdict));
-                // Print the verdict even if the extra output files cannot be written.
-                if let Err(message) = extras {
-                    note(&message);
-                    codes.push(exit::MALFORMED);
-                }
+    // The verdict is printed even if the extra output files cannot be written.
+    let mut extras = Ok(());
+    if args.order_by_time {
+        match judge::by_time(&inputs.iter().collect::<Vec<_>>(), args) {
+            Ok((result, merged)) => {
+                extras = write_any_extras(merged.recording(), Some(&merged), &result, args);
                 checked.push(result);
             }
-            Err(refusal) => {
-                note(&refusal.message);
-                codes.push(exit::MALFORMED);
-                refused.push(refusal);
+            Err(refusal) => refused.push(refusal),
+        }
+    } else {
+        let mut files = Vec::new();
+        for input in &inputs {
+            match judge::by_line(input, args) {
+                Ok(ByLine { checked, times, recording }) => {
+                    if let Some(recording) = recording {
+                        extras = write_any_extras(&recording, None, &checked, args);
+                    }
+                    files.push((input, checked, times));
+                }
+                Err(message) => refused.push(Refused { file: input.name.clone(), message }),
             }
         }
+        if !args.order_by_line {
+            judge::compare_files(&mut files, args);
+        }
+        checked.extend(files.into_iter().map(|(_, checked, _)| checked));
+    }
+    let mut codes: Vec<u8> = checked.iter().map(|result| code_of(result.verdict())).collect();
+    for message in refused.iter().map(|refusal| &refusal.message).chain(extras.as_ref().err()) {
+        note(message);
+        codes.push(exit::MALFORMED);
     }
     match print(&checked, &refused, args.output()) {
         Ok(()) => {}
@@ -108,164 +123,6 @@ fn run(args: &Args) -> u8 {
     }
     let worst = [exit::VIOLATION, exit::MALFORMED, exit::UNDECIDED];
     worst.into_iter().find(|code| codes.contains(code)).unwrap_or(exit::LINEARIZABLE)
-}
-
-/// The file names that are tried in a directory, in order of preference.
-const FILE_NAMES: [&str; 6] =
-    ["history.edn", "history.edn.gz", "history.jsonl", "history.jsonl.gz", "history.json", "history.json.gz"];
-
-/// Resolves a directory to the history file in it, or in its `latest` subdirectory, where Jepsen links a test's last run.
-fn history_in(file: String) -> String {
-    let folders = [Path::new(&file).to_owned(), Path::new(&file).join("latest")];
-    let mut paths = folders.iter().flat_map(|folder| FILE_NAMES.map(|name| folder.join(name)));
-    let found = if folders[0].is_dir() { paths.find(|path| path.is_file()) } else { None };
-    found.and_then(|path| path.into_os_string().into_string().ok()).unwrap_or(file)
-}
-
-/// The name of the history that consists of `files`.
-fn name_of(files: &[String]) -> String {
-    match files {
-        [first, others @ ..] if others.len() > 2 => format!("{first} + {} more files", others.len()),
-        _ => files.join(" + "),
-    }
-}
-
-/// Checks the history that consists of `files`. Also returns the result of writing the extra output files.
-fn check_history(
-    files: &[String],
-    name: &str,
-    args: &Args,
-) -> Result<(Checked, Result<(), String>), Refused> {
-    let start = Instant::now();
-    let refused = |message| Refused { file: name.to_owned(), message };
-    let finish = |outcome: Outcome, recording: Option<&Recording>| {
-        not_empty(name, args, recording, &outcome).map_err(refused)?;
-        let guess = match recording {
-            Some(Recording::Operations(_, guess)) => guess.clone(),
-            _ => None,
-        };
-        let verdict = outcome.verdict(args.require_proof);
-        Ok(Checked::new(name, outcome, verdict, start.elapsed().as_secs_f64(), guess))
-    };
-    if args.order_by_time {
-        let mut merged = merge_files(files, args)?;
-        let outcome = match merged.check(&args.options()) {
-            Some(report) => with_remedy(report, args),
-            None => check_recording(merged.recording(), name, args).map_err(refused)?,
-        };
-        let clock_error = args.clock_error.unwrap_or_default();
-        let ordered = Ordered::new(&merged, files, clock_error, outcome.processes());
-        let mut checked = finish(outcome, Some(merged.recording()))?;
-        checked.ordered = Some(ordered);
-        if let Some(warning) = merged.length().and_then(|length| excessive_allowance(length, clock_error)) {
-            note(&format!("{name}: warning: {warning}"));
-            checked.warnings.push(warning);
-        }
-        let extras = write_any_extras(merged.recording(), Some(&merged), &checked, args);
-        return Ok((checked, extras));
-    }
-    let mut backwards = Backwards::default();
-    if args.follow {
-        let report = follow_file(name, args, &mut backwards).map_err(refused)?;
-        let mut checked = finish(Outcome::Linearizability(report), None)?;
-        checked.warnings.extend(backwards.warning(Some(checked.verdict), true));
-        return Ok((checked, Ok(())));
-    }
-    let mut recording = read_recording(name, args).map_err(refused)?;
-    recording.each_time(&mut |line, time_ns| {
-        backwards.add(line, time_ns);
-    });
-    let outcome = check_recording(&recording, name, args).map_err(refused)?;
-    let mut checked = finish(outcome, Some(&recording))?;
-    let depends_on_real_time = match (&recording, &checked.report) {
-        (Recording::Transactions(history), Outcome::Isolation(report)) => {
-            history.depends_on_real_time(&report.consistency)
-        }
-        _ => true,
-    };
-    if let Some(warning) = backwards.warning(Some(checked.verdict), depends_on_real_time) {
-        note(&format!("{name}: warning: {warning}"));
-        checked.warnings.push(warning);
-    }
-    let extras = write_any_extras(&recording, None, &checked, args);
-    Ok((checked, extras))
-}
-
-fn merge_files(files: &[String], args: &Args) -> Result<Merged, Refused> {
-    let refused = |error: MergeError| Refused { message: error.to_string(), file: error.file };
-    let mut merge = Merge::new(args.source(), args.clock_error.unwrap_or_default());
-    let mut seen = BTreeSet::new();
-    for file in files {
-        // A second copy of each write could explain a stale read.
-        if !seen.insert(Path::new(file).canonicalize().unwrap_or_else(|_| file.into())) {
-            let message = format!("{file}: the file is given twice; name each log once");
-            return Err(Refused { file: file.clone(), message });
-        }
-        let mut input = open(file).map_err(|message| Refused { file: file.clone(), message })?;
-        merge.add(file, &mut input).map_err(refused)?;
-    }
-    merge.finish(!args.consistency.is_empty()).map_err(refused)
-}
-
-fn read_recording(file: &str, args: &Args) -> Result<Recording, String> {
-    let (source, mut input) = (args.source(), open(file)?);
-    let recording = match args.consistency.is_empty() {
-        true => source.recognise_any(&mut input),
-        false => source.read_transactions(&mut input).map(|history| Recording::Transactions(history.into())),
-    };
-    recording.map_err(|malformed| format!("{file}:{malformed}"))
-}
-
-fn check_recording(recording: &Recording, file: &str, args: &Args) -> Result<Outcome, String> {
-    match recording {
-        Recording::Operations(history, _) => Ok(with_remedy(history.check(&args.options()), args)),
-        Recording::Transactions(history) => {
-            let mut report = history.check(&args.consistency, &args.options());
-            if report.is_unproved() {
-                report.reason.push_str(&args.remedy(&report.reason));
-            }
-            Ok(Outcome::Isolation(report))
-        }
-        _ => Err(format!("{file}: this command cannot check this kind of history")),
-    }
-}
-
-/// Adds to an undecided report which limit to raise.
-fn with_remedy(mut report: Report, args: &Args) -> Outcome {
-    if let (Verdict::Undecided, Some(reason)) = (report.verdict, &mut report.reason) {
-        reason.push_str(&args.remedy(reason));
-    }
-    Outcome::Linearizability(report)
-}
-
-/// Rejects a history in which no operation completed successfully. Such a history is trivially linearizable, and a broken
-/// recorder or an unreachable cluster must not look like a pass. An explicit `--format` accepts it. A history of
-/// transactions without invocations is undecided instead, as in Elle.
-fn not_empty(
-    file: &str,
-    args: &Args,
-    recording: Option<&Recording>,
-    outcome: &Outcome,
-) -> Result<(), String> {
-    let Counts { operations, unknown, failed, .. } = outcome.counts();
-    let has_only_completions =
-        matches!(recording, Some(Recording::Transactions(history)) if !history.has_invocations());
-    if operations > unknown || has_only_completions {
-        return Ok(());
-    }
-    let problem = match unknown + failed {
-        0 => "the history contains no operations".to_owned(),
-        _ => format!(
-            "no operation succeeded ({failed} failed, {unknown} with unknown outcome), so nothing was checked"
-        ),
-    };
-    if args.format == Format::Auto {
-        return Err(format!("{file}: {problem}; if this is expected, specify the format with --format"));
-    }
-    if unknown + failed > 0 {
-        note(&format!("{file}: warning: {problem}"));
-    }
-    Ok(())
 }
 
 /// Writes the requested extra files for either kind of history. `merged` is the source of `recording`, if it was merged.
@@ -416,48 +273,6 @@ fn note(message: &str) {
     let _ = writeln!(io::stderr(), "eraft-check: {}", escaped(message));
 }
 
-fn follow_file(file: &str, args: &Args, backwards: &mut Backwards) -> Result<Report, String> {
-    if !matches!(args.format, Format::Auto | Format::Jsonl) {
-        return Err(format!("{file}: --follow supports only the JSON Lines format"));
-    }
-    let mut input = open(file)?;
-    if input.fill_buf().is_ok_and(|start| start.starts_with(&[0x1f, 0x8b])) {
-        return Err(format!("{file}: --follow cannot read gzip; decompress the file, or omit --follow"));
-    }
-    // The input may never end, so the warning does not wait for the verdict.
-    let mut on_time = |line, time_ns| {
-        if backwards.add(line, time_ns)
-            && let Some(warning) = backwards.warning(None, true)
-        {
-            note(&format!("{file}: warning: {warning}"));
-        }
-    };
-    let report = args.source().follow_with_times(&mut input, args.online_options(), &mut on_time);
-    report.map_err(|malformed| format!("{file}:{malformed}"))
-}
-
-fn open(file: &str) -> Result<Box<dyn BufRead>, String> {
-    Ok(match file {
-        "-" => Box::new(io::stdin().lock()),
-        _ if Path::new(file).is_dir() => {
-            return Err(format!(
-                "{file}: the directory contains none of {}; specify the history file",
-                FILE_NAMES.join(", ")
-            ));
-        }
-        _ => {
-            let opened =
-                File::open(file).map_err(|error| format!("{file}: cannot open the file: {error}"))?;
-            Box::new(BufReader::with_capacity(1 << 16, opened))
-        }
-    })
-}
-
-fn read_file(file: &str, args: &Args) -> Result<AnyHistory, String> {
-    let read = args.source().read(&mut *open(file)?);
-    read.map_err(|malformed| format!("{file}:{malformed}"))
-}
-
 fn write_file(
     target: &Path,
     write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
@@ -469,24 +284,21 @@ fn write_file(
     written.map_err(|error| format!("{}: cannot write the file: {error}", target.display()))
 }
 
-/// Verifies a witness. An invalid witness does not prove a violation, so it is reported as malformed input.
-fn verify(file: &str, witness: &Path, args: &Args) -> u8 {
-    let shown = witness.display();
-    let verified = read_file(file, args).and_then(|history| {
-        let reader =
-            File::open(witness).map_err(|error| format!("{shown}: cannot open the file: {error}"))?;
-        history.verify_witness(BufReader::new(reader)).map_err(|flaw| format!("{shown}: {flaw}"))
-    });
-    match verified {
-        Ok(()) => {
-            println!("{}", escaped(&format!("{file}: linearizable, verified with the witness {shown}")));
-            exit::LINEARIZABLE
-        }
+/// Verifies a witness, and prints the verdict.
+fn verify(input: &Input, witness: &Path, args: &Args) -> u8 {
+    let checked = match judge::by_line(input, args) {
+        Ok(ByLine { checked, .. }) => checked,
         Err(message) => {
             note(&message);
-            exit::MALFORMED
+            return exit::MALFORMED;
         }
-    }
+    };
+    let verdict = match checked.report.verdict() {
+        Verdict::Linearizable => format!("linearizable, verified with the witness {}", witness.display()),
+        other => other.to_string(),
+    };
+    println!("{}{}", escaped(&format!("{}: {verdict}", input.name)), checked.explanation());
+    code_of(checked.verdict())
 }
 
 /// Writes a random history to standard output.

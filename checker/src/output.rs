@@ -7,7 +7,7 @@ use std::time::Duration;
 use comfy_table::Table;
 use comfy_table::presets::UTF8_HORIZONTAL_ONLY;
 use eraft_checker::internal::text::{escaped, xml_safe};
-use eraft_checker::{Guess, Report, Verdict, transactions};
+use eraft_checker::{Evidence, Recording, Report, Verdict, transactions};
 use quick_junit::{NonSuccessKind, TestCase, TestCaseStatus, TestSuite};
 use serde::Serialize;
 use serde_json::json;
@@ -26,21 +26,19 @@ pub enum Outcome {
 }
 
 /// The numbers that both kinds of report have. A transaction counts as one operation.
-pub struct Counts {
-    pub operations: usize,
-    pub unknown: usize,
-    pub failed: usize,
+struct Counts {
+    operations: usize,
+    unknown: usize,
     partitions: usize,
     steps: u64,
 }
 
 impl Outcome {
-    /// The verdict, with valid transactions as `Linearizable`. With `require_proof`, unproved ones are `Undecided`.
-    pub fn verdict(&self, require_proof: bool) -> Verdict {
+    /// The verdict, with valid transactions as `Linearizable`.
+    pub fn verdict(&self) -> Verdict {
         match self {
             Outcome::Linearizability(report) => report.verdict,
             Outcome::Isolation(report) => match report.verdict {
-                _ if require_proof && report.is_unproved() => Verdict::Undecided,
                 transactions::Verdict::Valid => Verdict::Linearizable,
                 transactions::Verdict::Violation => Verdict::Violation,
                 _ => Verdict::Undecided,
@@ -48,25 +46,36 @@ impl Outcome {
         }
     }
 
-    pub fn counts(&self) -> Counts {
+    fn counts(&self) -> Counts {
         match *self {
-            Outcome::Linearizability(Report { operations, unknown, failed, partitions, steps, .. }) => {
-                Counts { operations, unknown, failed, partitions, steps }
+            Outcome::Linearizability(Report { operations, unknown, partitions, steps, .. }) => {
+                Counts { operations, unknown, partitions, steps }
             }
-            Outcome::Isolation(transactions::Report { transactions, unknown, failed, steps, .. }) => {
-                Counts { operations: transactions, unknown, failed, partitions: 1, steps }
+            Outcome::Isolation(transactions::Report { transactions, unknown, steps, .. }) => {
+                Counts { operations: transactions, unknown, partitions: 1, steps }
             }
         }
     }
 
-    fn is_unproved(&self) -> bool {
-        matches!(self, Outcome::Isolation(report) if report.is_unproved())
+    /// Replaces the verdict and its evidence with `Undecided` and `reason`.
+    pub fn withhold(&mut self, reason: String) {
+        match self {
+            Outcome::Linearizability(report) => {
+                (report.verdict, report.reason) = (Verdict::Undecided, Some(reason));
+                (report.partition, report.prefix, report.states, report.core) = Default::default();
+            }
+            Outcome::Isolation(report) => {
+                (report.verdict, report.reason) = (transactions::Verdict::Undecided, reason);
+                (report.anomalies, report.allowed, report.satisfied, report.violated) = Default::default();
+                report.unproved = report.consistency.clone();
+            }
+        }
     }
 
     fn verdict_name(&self) -> String {
         match self {
             Outcome::Linearizability(report) => report.verdict.to_string(),
-            Outcome::Isolation(report) => report.qualified_verdict(),
+            Outcome::Isolation(report) => report.verdict.to_string(),
         }
     }
 
@@ -139,9 +148,9 @@ pub struct Checked {
     /// The result of the check.
     #[serde(flatten)]
     pub report: Outcome,
-    /// The verdict that decides the exit code.
-    #[serde(skip)]
-    pub verdict: Verdict,
+    /// The option that accepts this history although it is undecided.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allowed_by: Option<&'static str>,
     /// The elapsed time, including reading the file.
     seconds: f64,
     /// The model, if it was inferred.
@@ -150,46 +159,86 @@ pub struct Checked {
     /// The evidence that the model was inferred from.
     #[serde(skip_serializing_if = "Option::is_none")]
     model_guessed_from: Option<String>,
-    /// The reasons to doubt the verdict.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<String>,
     /// How the history was ordered by time, if it was.
     #[serde(skip)]
     pub ordered: Option<Ordered>,
 }
 
 impl Checked {
-    /// Creates the result for `file`. `guess` is the inferred model, if any.
-    pub fn new(file: &str, report: Outcome, verdict: Verdict, seconds: f64, guess: Option<Guess>) -> Checked {
-        let (model, because) = guess.map(|guess| (guess.model.name(), guess.because)).unzip();
+    pub fn new(file: &str, report: Outcome, allowed_by: Option<&'static str>) -> Checked {
+        let file = file.to_owned();
         Checked {
-            file: file.to_owned(),
+            file,
             report,
-            verdict,
-            seconds,
-            model,
-            model_guessed_from: because,
-            warnings: Vec::new(),
+            allowed_by,
+            seconds: 0.0,
+            model: None,
+            model_guessed_from: None,
             ordered: None,
         }
     }
 
+    /// Records the elapsed time, and the model if it was inferred.
+    pub fn finish(&mut self, elapsed: Duration, recording: Option<&Recording>) {
+        self.seconds = elapsed.as_secs_f64();
+        if let Some(Recording::Operations(_, Some(guess))) = recording {
+            (self.model, self.model_guessed_from) = (Some(guess.model.name()), Some(guess.because.clone()));
+        }
+    }
+
+    /// The verdict that decides the exit code.
+    pub fn verdict(&self) -> Verdict {
+        if self.allowed_by.is_some() { Verdict::Linearizable } else { self.report.verdict() }
+    }
+
+    /// Makes the history undecided, whatever the options allow.
+    pub fn withhold(&mut self, reason: String) {
+        self.report.withhold(reason);
+        self.allowed_by = None;
+    }
+
+    /// The verdict and its cause, for quoting in a sentence.
+    pub fn summary(&self) -> String {
+        let cause = match &self.report {
+            _ if self.report.verdict() == Verdict::Linearizable => None,
+            Outcome::Linearizability(Report { core, reason, .. }) => match core.first() {
+                Some(Evidence { operation, process, invoked_line, .. }) => {
+                    let place = self.ordered.as_ref().map(|ordered| ordered.place(*process, *invoked_line));
+                    let place = place.filter(|place| !place.is_empty());
+                    Some(format!(
+                        "{operation}{}",
+                        place.unwrap_or_else(|| format!(" at line {invoked_line}"))
+                    ))
+                }
+                None => reason.clone(),
+            },
+            Outcome::Isolation(report) => Some(report.reason.clone()),
+        };
+        let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
+        format!("\"{}\"{cause}", self.report.verdict_name())
+    }
+
     fn assumption(&self) -> Option<String> {
-        self.ordered.as_ref().map(|ordered| ordered.assumption(self.verdict))
+        self.ordered.as_ref().map(|ordered| ordered.assumption(self.verdict()))
     }
 
-    /// The reason, the evidence and the assumption about clocks as indented lines, each preceded by a line break.
-    fn explanation(&self) -> String {
-        let Some(ordered) = &self.ordered else { return self.report.explanation() };
-        let explanation = self.report.clone().with_places(ordered).explanation();
-        format!("{explanation}\n  {}", ordered.assumption(self.verdict))
+    /// The reason, the evidence and the assumptions as indented lines, each preceded by a line break.
+    pub fn explanation(&self) -> String {
+        let explanation = match &self.ordered {
+            Some(ordered) => self.report.clone().with_places(ordered).explanation(),
+            None => self.report.explanation(),
+        };
+        let allowance = self.allowed_by.map(|option| format!("accepted because of {option}"));
+        self.assumption()
+            .into_iter()
+            .chain(allowance)
+            .fold(explanation, |text, line| format!("{text}\n  {line}"))
     }
 
-    /// The report with the warnings, the assumption about clocks and the files in its reason, which heads the HTML timeline.
+    /// The report with the assumption about clocks and the files in its reason, which heads the HTML timeline.
     pub fn for_timeline(&self) -> Outcome {
-        let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
         let legend = self.ordered.iter().flat_map(Ordered::legend);
-        let remarks: Vec<String> = warnings.chain(self.assumption()).chain(legend).collect();
+        let remarks: Vec<String> = self.assumption().into_iter().chain(legend).collect();
         let mut outcome = self.report.clone();
         if !remarks.is_empty() {
             let reason = match &mut outcome {
@@ -273,9 +322,9 @@ pub fn print(checked: &[Checked], refused: &[Refused], output: Output) -> io::Re
                 writeln!(out, "{}{}", escaped(&guessed.file), guessed.guessed(": "))?;
             }
             writeln!(out, "{}", table(checked))?;
-            for one @ Checked { file, report, verdict, .. } in checked {
+            for one @ Checked { file, report, .. } in checked {
                 let explanation = one.explanation();
-                if *verdict != Verdict::Linearizable || !explanation.is_empty() {
+                if one.verdict() != Verdict::Linearizable || !explanation.is_empty() {
                     writeln!(out, "\n{}: {}{explanation}", escaped(file), report.verdict_name())?;
                 }
             }
@@ -287,7 +336,7 @@ pub fn print(checked: &[Checked], refused: &[Refused], output: Output) -> io::Re
 }
 
 /// Builds a JUnit report with one test case per file. A violation is a failure, an undecided or unreadable history is an
-/// error, and an unproved one that the exit code accepts is skipped.
+/// error, and an undecided one that an option accepts is skipped.
 fn junit(checked: &[Checked], refused: &[Refused]) -> quick_junit::Report {
     let described = |mut status: TestCaseStatus, name: &str, text: &str| {
         let text = xml_safe(text.trim());
@@ -301,10 +350,10 @@ fn junit(checked: &[Checked], refused: &[Refused]) -> quick_junit::Report {
         case
     };
     let mut suite = TestSuite::new("eraft-check");
-    for one @ Checked { file, report, verdict, seconds, warnings, .. } in checked {
-        let status = match verdict {
-            Verdict::Linearizable if report.is_unproved() => {
-                described(TestCaseStatus::skipped(), "unproved", &one.explanation())
+    for one @ Checked { file, report, seconds, .. } in checked {
+        let status = match one.verdict() {
+            Verdict::Linearizable if one.allowed_by.is_some() => {
+                described(TestCaseStatus::skipped(), "undecided", &one.explanation())
             }
             Verdict::Linearizable => TestCaseStatus::success(),
             Verdict::Violation => problem(NonSuccessKind::Failure, "violation", &one.explanation()),
@@ -313,9 +362,6 @@ fn junit(checked: &[Checked], refused: &[Refused]) -> quick_junit::Report {
         let mut case = case(file, report.property().0, *seconds, status);
         if let Some(assumption) = one.assumption() {
             case.set_system_out(assumption);
-        }
-        if !warnings.is_empty() {
-            case.set_system_err(warnings.join("\n"));
         }
         suite.add_test_case(case);
     }
@@ -330,7 +376,7 @@ fn junit(checked: &[Checked], refused: &[Refused]) -> quick_junit::Report {
     report
 }
 
-/// GitHub Actions output: a plain line for each file that is proved, and an annotation for every other file.
+/// GitHub Actions output: a plain line for each file that passes its check, and an annotation for every other file.
 struct Github<'a> {
     checked: &'a [Checked],
     refused: &'a [Refused],
@@ -348,13 +394,10 @@ fn command_property(text: &str) -> String {
 
 impl fmt::Display for Github<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for one @ Checked { file, report, verdict, .. } in self.checked {
+        for one @ Checked { file, report, .. } in self.checked {
             let name = command_property(one.annotated_file());
-            for warning in &one.warnings {
-                writeln!(f, "::warning file={name},title=order of events::{}", command_text(warning))?;
-            }
-            let (level, title) = match verdict {
-                Verdict::Linearizable if report.is_unproved() => ("warning", "unproved"),
+            let (level, title) = match one.verdict() {
+                Verdict::Linearizable if one.allowed_by.is_some() => ("notice", "undecided"),
                 Verdict::Linearizable => {
                     // The prefix keeps a file name that starts with `::` from being run as a workflow command.
                     let assumption = one.assumption().map(|text| format!("; {text}")).unwrap_or_default();
@@ -362,7 +405,7 @@ impl fmt::Display for Github<'_> {
                     continue;
                 }
                 Verdict::Violation => ("error", report.property().1),
-                Verdict::Undecided => ("warning", "undecided"),
+                Verdict::Undecided => ("error", "undecided"),
             };
             let line = report
                 .line()

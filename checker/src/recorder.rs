@@ -18,6 +18,7 @@
 //!         call.unknown();
 //!     });
 //! });
+//! recorder.invoke(RegisterOp::Read { key: None }).ok(RegisterRet::Value(Some("1".into())));
 //! recorder.assert(&Register::plain());
 //! ```
 
@@ -34,8 +35,8 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::check::{Options, check};
 use crate::evidence::suspect_failed;
-use crate::history::{History, HistoryBuilder, Misfit};
-use crate::model::Model;
+use crate::history::{History, HistoryBuilder, Misfit, Operation};
+use crate::model::{Class, Model};
 use crate::picture::picture;
 use crate::report::Verdict;
 
@@ -128,8 +129,8 @@ impl<O, R> Recorder<O, R> {
     ///
     /// # Panics
     ///
-    /// Panics if the history is not linearizable or the check is undecided. The message gives the reason and
-    /// the path of an HTML timeline.
+    /// Panics if the history is not linearizable, if the check is undecided, or if no operation but a blind write has
+    /// succeeded. The message gives the reason and the path of an HTML timeline.
     #[track_caller]
     pub fn assert<M: Model<Op = O, Ret = R>>(&self, model: &M) {
         let jobs = thread::available_parallelism().map_or(1, usize::from);
@@ -146,8 +147,16 @@ impl<O, R> Recorder<O, R> {
     pub fn assert_within<M: Model<Op = O, Ret = R>>(&self, model: &M, options: &Options) {
         let history = self.take();
         let mut report = check(model, &history, options);
+        let observes = |operation: &Operation<O, R>| {
+            operation.ret().is_some_and(|ret| model.class(&operation.op, Some(ret)) != Class::BlindWrite)
+        };
         if report.verdict == Verdict::Linearizable {
-            return;
+            if history.operations.iter().any(observes) {
+                return;
+            }
+            report.verdict = Verdict::Undecided;
+            report.reason =
+                Some("no read succeeded, so nothing was checked; end the test with a read".to_owned());
         }
         suspect_failed(&mut report, model, &history);
         let name = name_of_test();

@@ -155,8 +155,8 @@ const CHECKER_LAYERS: Layers = &[
     &["engine", "partition", "evidence"],
     &["check"],
     &["verify", "online", "picture", "recorder", "transactions"],
-    &["read", "generate", "internal"],
-    &["args", "times", "output", "main"],
+    &["survey", "read", "generate", "internal"],
+    &["args", "input", "times", "output", "judge", "main"],
 ];
 
 /// The layers of `sim/testbed/src/`: utilities, the description of a test and its plan, recording and oracles, what the engines

@@ -12,7 +12,7 @@ use crate::models::ModelKind;
 use crate::models::controller::SHARDS_DEFAULT;
 use crate::models::event::{balances, is_solvent};
 use crate::read::jsonl::{FORMAT_NAME, FORMAT_VERSION, Probe, column_of, parse};
-use crate::read::lines::{Line, Lines, Malformed};
+use crate::read::lines::{EMPTY_INPUT, Line, Lines, Malformed};
 use crate::read::source::{Source, has_initial_value};
 use crate::value::Value;
 
@@ -83,7 +83,7 @@ pub(crate) fn read_header<R: BufRead>(lines: &mut Lines<R>, source: &Source) -> 
         None => Malformed::new(1, 1, message),
     };
     let no_model = match (&first, &found) {
-        (None, _) => "the input is empty; expected a header or events",
+        (None, _) => EMPTY_INPUT,
         (_, None) => NO_HEADER,
         _ => "the header has no model; specify --model",
     };

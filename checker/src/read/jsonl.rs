@@ -18,6 +18,7 @@ use crate::read::lines::{Line, Lines, Malformed};
 use crate::read::plain;
 use crate::report::{Report, Verdict};
 use crate::sorted::by_rank;
+use crate::survey::{Coverage, Demand, NANOSECOND, Survey, Time, Times};
 
 /// The name of the format in a header.
 pub const FORMAT_NAME: &str = "eraft-history";
@@ -83,21 +84,27 @@ pub(crate) fn follow<M: Wire, R: Read>(
     lines: &mut Lines<BufReader<R>>,
     mut first_reads: Option<FirstReads>,
     options: OnlineOptions,
-    on_time: &mut dyn FnMut(usize, u64),
-) -> Result<Report, Malformed> {
-    let mut online = Online::new(model.clone(), options);
+    demand: Demand,
+) -> Result<(Report, Survey), Malformed> {
+    let online = Online::new(model.clone(), options);
+    let mut sink = Surveyed {
+        model: &model,
+        online,
+        coverage: Coverage::new(demand),
+        times: Times::default(),
+        events: 0,
+    };
     let mut end = Ok(());
     loop {
         if !lines.has_line() {
-            online.probe_all();
+            sink.online.probe_all();
         }
-        if let Some(violation) = online.violation() {
-            return Ok(violation.clone());
+        if sink.online.violation().is_some() {
+            break;
         }
-        let add = |line: &Line| Ok((line.number, add_line(&model, &mut online, &mut first_reads, line)?));
+        let add = |line: &Line| add_line(&model, &mut sink, &mut first_reads, line);
         match lines.next().and_then(|line| line.map(add).transpose()) {
-            Ok(Some((line, Some(time_ns)))) => on_time(line, time_ns),
-            Ok(Some((_, None))) => {}
+            Ok(Some(())) => {}
             Ok(None) => break,
             Err(malformed) => {
                 end = Err(malformed);
@@ -105,9 +112,31 @@ pub(crate) fn follow<M: Wire, R: Read>(
             }
         }
     }
+    let report = sink.online.report().clone();
     // A violation takes precedence over a later malformed line.
-    let report = online.report();
-    if report.verdict == Verdict::Violation { Ok(report.clone()) } else { end.map(|()| report.clone()) }
+    if report.verdict != Verdict::Violation {
+        end?;
+    }
+    let unchecked = sink.coverage.unchecked(&model, report.failed);
+    Ok((report, Survey { times: sink.times, unchecked }))
+}
+
+/// The online checker, and a survey of the events that it has consumed.
+struct Surveyed<'m, M: Model> {
+    model: &'m M,
+    online: Online<M>,
+    coverage: Coverage<M>,
+    times: Times,
+    events: usize,
+}
+
+impl<M: Model> Surveyed<'_, M> {
+    /// Returns the number of the event, and its line.
+    fn count(&mut self, line: usize, time_ns: Option<u64>, is_completion: bool) -> (usize, usize) {
+        self.times.add(line, time_ns.map(|time| Time::from(time) * NANOSECOND), is_completion);
+        self.events += 1;
+        (self.events, line)
+    }
 }
 
 /// A consumer of events: a history builder or the online checker.
@@ -163,13 +192,16 @@ impl<M: Model> Sink<M> for HistoryBuilder<M::Op, M::Ret> {
     }
 }
 
-impl<M: Model> Sink<M> for Online<M> {
+impl<M: Wire> Sink<M> for Surveyed<'_, M> {
     fn open(&self, process: u64) -> Result<&M::Op, Misfit> {
-        self.open(process)
+        self.online.open(process)
     }
 
     fn invoke(&mut self, process: u64, op: M::Op, line: usize, time_ns: Option<u64>) -> Result<(), Misfit> {
-        self.invoke(process, op, line, time_ns)
+        let at = self.count(line, time_ns, false);
+        self.times.add_process(process);
+        self.coverage.invoke(self.model, &op, at);
+        self.online.invoke(process, op, line, time_ns)
     }
 
     fn ok(
@@ -179,15 +211,17 @@ impl<M: Model> Sink<M> for Online<M> {
         _index: Option<u64>,
         (line, time_ns): (usize, Option<u64>),
     ) -> Result<(), Misfit> {
-        self.ok(process, ret, line, time_ns).map(|_| ())
+        let at = self.count(line, time_ns, true);
+        self.coverage.ok(self.model, self.online.open(process)?, &ret, at);
+        self.online.ok(process, ret, line, time_ns).map(|_| ())
     }
 
     fn fail(&mut self, process: u64, _at: (usize, Option<u64>)) -> Result<(), Misfit> {
-        self.fail(process)
+        self.online.fail(process)
     }
 
     fn info(&mut self, process: u64) -> Result<(), Misfit> {
-        self.info(process)
+        self.online.info(process)
     }
 
     /// The online checker does not use index hints.
@@ -199,13 +233,12 @@ impl<M: Model> Sink<M> for Online<M> {
     fn note(&mut self, _line: usize, _content: serde_json::Value) {}
 }
 
-/// Adds a line, and returns the time that the history records for it.
 fn add_line<M: Wire>(
     model: &M,
     sink: &mut impl Sink<M>,
     first_reads: &mut Option<FirstReads>,
     line: &Line,
-) -> Result<Option<u64>, Malformed> {
+) -> Result<(), Malformed> {
     // Nearly all lines are events, so try that first.
     let parsed = match model.bank() {
         Some(bank) if bank.has_names() => parse_named(bank, line),
@@ -217,11 +250,11 @@ fn add_line<M: Wire>(
     };
     let event = match &parsed {
         Ok(event) => event,
-        Err(no_event) => return add_other(sink, line, no_event.clone()).map(|()| None),
+        Err(no_event) => return add_other(sink, line, no_event.clone()),
     };
     let added = match first_reads.as_mut().map_or(Ok(None), |reads| reads.replace(event)) {
         Ok(None) => add(model, sink, event, line.number),
-        Ok(Some(events)) => events.iter().try_fold(None, |_, event| add(model, sink, event, line.number)),
+        Ok(Some(events)) => events.iter().try_for_each(|event| add(model, sink, event, line.number)),
         Err(error) => Err(error.into()),
     };
     added.map_err(|problem| match problem {
@@ -266,12 +299,7 @@ impl From<Misfit> for Problem {
     }
 }
 
-fn add<M: Wire>(
-    model: &M,
-    sink: &mut impl Sink<M>,
-    event: &Event,
-    line: usize,
-) -> Result<Option<u64>, Problem> {
+fn add<M: Wire>(model: &M, sink: &mut impl Sink<M>, event: &Event, line: usize) -> Result<(), Problem> {
     let process = event.process;
     if matches!(event.kind, EventType::Invoke | EventType::Fail) && event.index.is_some() {
         return Err(FieldError::new("index", "\"index\" is allowed only in ok and info events").into());
@@ -302,7 +330,7 @@ fn add<M: Wire>(
             }
         }
     }
-    Ok(if event.kind == EventType::Info { None } else { event.time })
+    Ok(())
 }
 
 /// Checks that a completion's `f` and `key`, if present, match the pending operation.

@@ -10,6 +10,9 @@ const LINE_BYTES_MAX: usize = 64 << 20;
 /// The size limit of a history, after decompression, in a format whose whole text must be in memory to be parsed.
 pub(crate) const TEXT_BYTES_MAX: usize = 2 << 30;
 
+/// The message for input that has no line, and so no format or model.
+pub const EMPTY_INPUT: &str = "the input is empty; expected a header or events";
+
 /// An error in a history file. A malformed history never gets a verdict.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{line}:{column}: {message}")]

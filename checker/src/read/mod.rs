@@ -167,24 +167,6 @@ impl AnyHistory {
         report
     }
 
-    /// Like [`check()`], but all models share one instance of the engine. Also returns the intervals if the report needs them.
-    ///
-    /// # Panics
-    ///
-    /// Panics for [`Kv`] and [`Register`].
-    #[doc(hidden)] // shared with eraft-testbed
-    #[cfg_attr(not(feature = "cli"), inline)]
-    pub fn check_mixed(
-        &self,
-        options: &Options,
-        needs_intervals: &dyn Fn(&Report) -> bool,
-    ) -> (Report, Vec<Interval>) {
-        let (model, history) = self.mixed();
-        let report = check(&model, &history, options);
-        let intervals = needs_intervals(&report).then(|| intervals(&model, &history, &report, options));
-        (report, intervals.unwrap_or_default())
-    }
-
     /// Renders the history and `report` as an HTML timeline; see [`picture()`].
     #[cfg_attr(not(feature = "cli"), inline)]
     pub fn picture(&self, report: &Report, title: &str, options: &Options) -> String {
@@ -300,6 +282,23 @@ impl AnyHistory {
             }
         }
     }
+}
+
+/// Like [`check()`], but all models share one instance of the engine. Also returns the intervals if the report needs them.
+///
+/// # Panics
+///
+/// Panics for [`Kv`] and [`Register`].
+#[cfg_attr(not(feature = "cli"), inline)]
+pub fn check_mixed(
+    history: &AnyHistory,
+    options: &Options,
+    needs_intervals: &dyn Fn(&Report) -> bool,
+) -> (Report, Vec<Interval>) {
+    let (model, history) = history.mixed();
+    let report = check(&model, &history, options);
+    let intervals = needs_intervals(&report).then(|| intervals(&model, &history, &report, options));
+    (report, intervals.unwrap_or_default())
 }
 
 /// Formats the header's `initial` field with a leading comma. Empty if there is no initial value.

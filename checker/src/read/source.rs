@@ -26,10 +26,11 @@ use crate::online::OnlineOptions;
 use crate::read::encoding::decoded;
 use crate::read::first_reads::FirstReads;
 use crate::read::header::{NO_HEADER, Subject, read_header};
-use crate::read::lines::{Line, Lines, Malformed, TEXT_BYTES_MAX};
+use crate::read::lines::{EMPTY_INPUT, Line, Lines, Malformed, TEXT_BYTES_MAX};
 use crate::read::transactions::first_transaction;
 use crate::read::{AnyHistory, Format, jepsen, jepsen_edn, json, jsonl, porcupine};
 use crate::report::Report;
+use crate::survey::{Demand, Survey};
 use crate::value::Value;
 
 /// Options for reading a history, which supplement what the file itself specifies.
@@ -200,18 +201,15 @@ impl Source {
     /// the first violation as soon as the available input has been consumed.
     #[cfg_attr(not(feature = "cli"), inline)]
     pub fn follow(&self, reader: &mut dyn Read, options: OnlineOptions) -> Result<Report, Malformed> {
-        self.follow_with_times(reader, options, &mut |_, _| {})
+        self.follow_and_survey(reader, options).map(|(report, _)| report)
     }
 
-    /// Like [`Source::follow`], and calls `on_time` with the line and the time of each event that has a time.
-    #[doc(hidden)] // shared with the `eraft-check` binary
     #[cfg_attr(not(feature = "cli"), inline)]
-    pub fn follow_with_times(
+    pub(crate) fn follow_and_survey(
         &self,
         reader: &mut dyn Read,
         options: OnlineOptions,
-        on_time: &mut dyn FnMut(usize, u64),
-    ) -> Result<Report, Malformed> {
+    ) -> Result<(Report, Survey), Malformed> {
         let mut lines = Lines::new(decoded(reader)?);
         let lines = &mut lines;
         if let Some(first) = lines.peek()?
@@ -232,28 +230,33 @@ impl Source {
             ));
         }
         let begins_empty = has_initial_value(model) && initial.is_none() && !initial_from_reads;
-        let mut mixed =
-            |model: Mixed<'static>, lines: &mut Lines<_>| jsonl::follow(model, lines, None, options, on_time);
+        let demand = match model {
+            ModelKind::WholeSet => Demand::ReadOfEachKey,
+            _ if initial_from_reads || expiry => Demand::ResultAfterWrite,
+            _ => Demand::AnyResult,
+        };
+        let mixed =
+            |model: Mixed<'static>, lines: &mut Lines<_>| jsonl::follow(model, lines, None, options, demand);
         let followed = match model {
             ModelKind::Kv if expiry => jsonl::follow(
                 ExpiringKv::new(Kv::starting_with(initial)).mixed(),
                 lines,
                 initial_from_reads.then(FirstReads::with_expiry),
                 options,
-                on_time,
+                demand,
             ),
             ModelKind::Kv => jsonl::follow(
                 Kv::starting_with(initial),
                 lines,
                 initial_from_reads.then(FirstReads::default),
                 options,
-                on_time,
+                demand,
             ),
             ModelKind::Register => {
-                jsonl::follow(Register::plain().starting_with(initial), lines, None, options, on_time)
+                jsonl::follow(Register::plain().starting_with(initial), lines, None, options, demand)
             }
             ModelKind::CasRegister => {
-                jsonl::follow(Register::with_cas().starting_with(initial), lines, None, options, on_time)
+                jsonl::follow(Register::with_cas().starting_with(initial), lines, None, options, demand)
             }
             ModelKind::Counter if is_keyed(lines)? => mixed(Keyed(Counter).mixed(), lines),
             ModelKind::Counter => mixed(Counter.mixed(), lines),
@@ -265,12 +268,12 @@ impl Source {
             ModelKind::Bank => mixed(Bank::named(accounts).mixed(), lines),
             ModelKind::Ctrler => mixed(Controller::new(shards).mixed(), lines),
         };
-        let mut report = followed?;
+        let (mut report, survey) = followed?;
         // Failed operations are not retained, so one of them could have written the observed value.
         if begins_empty && report.prefix == Some(0) && report.failed == 0 {
             hint_at_initial(&mut report);
         }
-        Ok(report)
+        Ok((report, survey))
     }
 
     /// Returns an error if the caller specified a model other than `format`, the only model that the file format
@@ -369,8 +372,7 @@ pub(super) fn first_event<R: BufRead, T>(
 
 fn detect<R: BufRead>(lines: &mut Lines<R>) -> Result<Format, Malformed> {
     let Some(first) = lines.peek()?.cloned() else {
-        let message = "the input is empty; if this is expected, specify the format with --format";
-        return Err(Malformed::new(1, 1, message));
+        return Err(Malformed::new(1, 1, EMPTY_INPUT));
     };
     if let Some(format) = other_format(&first.text) {
         return Ok(format);

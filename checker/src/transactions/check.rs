@@ -21,7 +21,7 @@ impl History {
     ///
     /// The dependency graph is checked in about linear time, regardless of `options`. [`Options::steps_max`] and
     /// [`Options::memory_bytes_max`] limit each further search, and [`Options::timeout`] limits all of them together. A model
-    /// whose search reaches a limit is listed in [`Report::unproved`]. With [`Options::verdict_only`], the report has no
+    /// whose search reaches a limit is listed in [`Report::unproved`], and leaves the verdict undecided. With [`Options::verdict_only`], the report has no
     /// examples, and only the models that can affect the verdict are searched.
     pub fn check(&self, models: &[Consistency], options: &Options) -> Report {
         let models = if models.is_empty() { &[Consistency::StrictSerializable] } else { models };
@@ -78,7 +78,7 @@ impl History {
             (Verdict::Valid, format!("proved that the history satisfies {}", listed(models)))
         } else {
             let causes: String = unproved.iter().map(|model| self.why_unproved(*model, &proofs)).collect();
-            (Verdict::Valid, format!("found no anomaly that violates {}{causes}", listed(models)))
+            (Verdict::Undecided, format!("found no anomaly that violates {}{causes}", listed(models)))
         };
         let explained = forbidden.iter().filter(|_| !options.verdict_only).map(|anomaly| {
             match cycles.shortest.get(anomaly) {
@@ -119,10 +119,17 @@ impl History {
     fn why_unproved(&self, model: Consistency, proofs: &Proofs<'_>) -> String {
         let cause = match (model.proof(), proofs.exhausted) {
             (Proof::Through(stronger), _) if proofs.is_violated(stronger) => {
-                format!("the checker can prove it only through {stronger}, which the history violates")
+                format!(
+                    "the checker can prove it only through {stronger}, which the history violates; pass --consistency \
+                     {stronger} to see that anomaly, which may violate {model} too"
+                )
             }
             (_, Some(limit)) if self.knows(model.order()) => limit.to_string(),
-            _ => "the history has no invocations, so the order that the model requires is unknown".to_owned(),
+            _ => format!(
+                "the history has no invocations, so the order that the model requires is unknown; record them, or pass \
+                 --consistency {} if the system does not promise that order",
+                model.unordered()
+            ),
         };
         format!("; {model} remains unproved, because {cause}")
     }

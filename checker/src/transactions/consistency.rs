@@ -224,6 +224,13 @@ impl Consistency {
         self.definition().1
     }
 
+    /// The model that forbids the same anomalies, but guarantees no order.
+    pub(super) fn unordered(self) -> Consistency {
+        let is_it =
+            |other: &Consistency| other.definition() == (self.definition().0, Order::None, self.proof());
+        Consistency::ALL.iter().copied().find(is_it).unwrap_or(self)
+    }
+
     /// Whether this model forbids every anomaly that `other` forbids.
     pub(super) fn implies(self, other: Consistency) -> bool {
         let (forbidden, others) = (self.definition().0, other.definition().0);

@@ -27,7 +27,7 @@
 //!
 //! A check is sound: if it reports an anomaly, then every execution that could have produced the history has that
 //! anomaly or a worse one. The graph lacks the order of most writes to registers, and of appends that nobody read, so a
-//! search then proves or refutes each model. If it reaches a limit first, the verdict is still [`Verdict::Valid`], and
+//! search then proves or refutes each model. If it reaches a limit first, the verdict is [`Verdict::Undecided`], and
 //! [`Report::unproved`] names the model.
 
 pub(crate) mod builder;

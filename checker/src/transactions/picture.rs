@@ -47,10 +47,6 @@ impl History {
             operations.push(Operation { process, op, invoked, outcome, index: Optional::NONE });
         }
         let (verdict, heading) = match report.verdict {
-            Verdict::Valid if report.is_unproved() => (
-                report::Verdict::Undecided,
-                format!("No anomaly found, but unproved: {}", listed(&report.unproved)),
-            ),
             Verdict::Valid => {
                 (report::Verdict::Linearizable, format!("Valid under {}", listed(&report.consistency)))
             }

@@ -19,9 +19,12 @@ impl History {
         &mut self.notes
     }
 
-    /// Whether the verdict for `models` can depend on the order of the events of different processes.
-    #[doc(hidden)] // shared with the `eraft-check` binary
-    pub fn depends_on_real_time(&self, models: &[Consistency]) -> bool {
-        self.has_invocations && models.iter().any(|model| model.order() == Order::Realtime)
+    pub(crate) fn processes(&self) -> impl Iterator<Item = u64> {
+        self.transactions.iter().map(|transaction| transaction.process)
+    }
+
+    /// Whether the verdict for `models` can depend on the order of the events. Without a model, it is strict serializability.
+    pub(crate) fn uses_order(&self, models: &[Consistency]) -> bool {
+        self.has_invocations && (models.is_empty() || models.iter().any(|model| model.order() != Order::None))
     }
 }

@@ -16,11 +16,11 @@ use crate::text::escaped;
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Verdict {
-    /// No forbidden anomaly was found. This is a proof unless [`Report::is_unproved`].
+    /// The history is proved to satisfy the models.
     Valid,
     /// The history has a forbidden anomaly.
     Violation,
-    /// No transaction depends on another, or the search for a G-single cycle reached a limit.
+    /// No transaction depends on another, or a model is neither proved nor refuted.
     Undecided,
 }
 
@@ -151,15 +151,10 @@ pub struct Report {
 }
 
 impl Report {
-    /// Whether the verdict is [`Verdict::Valid`] only because no anomaly was found. [`Report::reason`] says why there is no
-    /// proof.
+    /// Whether the verdict is [`Verdict::Undecided`] although transactions depend on each other. [`Report::reason`] says why
+    /// there is no proof.
     pub fn is_unproved(&self) -> bool {
-        self.verdict == Verdict::Valid && !self.unproved.is_empty()
-    }
-
-    /// The verdict as text, which is `valid (unproved)` if there is no proof.
-    pub fn qualified_verdict(&self) -> String {
-        format!("{}{}", self.verdict, if self.is_unproved() { " (unproved)" } else { "" })
+        self.verdict == Verdict::Undecided && self.dependencies > 0
     }
 
     /// Sentences about the other models and anomalies.
@@ -206,8 +201,7 @@ fn strongest(models: &[Consistency]) -> String {
 /// Formats the verdict and the counts on one line.
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Report { workload, transactions, unknown, failed, keys, .. }, verdict) =
-            (self, self.qualified_verdict());
+        let Report { verdict, workload, transactions, unknown, failed, keys, .. } = self;
         let transactions = counted(transactions, &format!("{} transaction", workload.name()));
         write!(
             f,

@@ -99,8 +99,8 @@ fn unproved_model_hides_no_anomaly_of_the_graph() {
         "{:type :ok, :value [[:append 1 7] [:append 2 7]]}",
         "{:type :ok, :value [[:r 1 [7]] [:r 2 VALUE]]}",
     ];
-    assert_excused_until(&[], &lines, ["[7]", "[]"], 0);
-    assert_excused_until(&["--require-proof"], &lines, ["[7]", "[]"], 5);
+    assert_excused_until(&["--allow-unproved"], &lines, ["[7]", "[]"], 0);
+    assert_excused_until(&[], &lines, ["[7]", "[]"], 5);
 }
 
 #[test]

@@ -33,4 +33,5 @@ mod reasons;
 mod timeline;
 mod timeouts;
 mod transactions;
+mod undecided;
 mod verdicts;

@@ -1,8 +1,7 @@
-//! Tests of `--order-by-time`, `--clock-error`, and the warning about times that run backwards.
+//! Tests of `--order-by-time` and `--clock-error`.
 
 use std::collections::BTreeMap;
-use std::io::Write;
-use std::process::{Output, Stdio};
+use std::process::Output;
 use std::time::Duration;
 
 use eraft_checker::internal::generate::{Shape, generate, generate_model};
@@ -16,34 +15,34 @@ use tempfile::TempDir;
 use crate::cli::{command, stderr, stdout};
 use crate::common::{Rng, Store, generate as random, histories};
 
-const HEADER: &str = "{\"format\":\"eraft-history\",\"version\":1,\"model\":\"register\"}\n";
-const LISTS: &str = "{\"format\":\"eraft-history\",\"version\":1,\"model\":\"list-append\"}\n";
+pub const HEADER: &str = "{\"format\":\"eraft-history\",\"version\":1,\"model\":\"register\"}\n";
+pub const LISTS: &str = "{\"format\":\"eraft-history\",\"version\":1,\"model\":\"list-append\"}\n";
 
-fn operation(process: u64, request: &str, result: &str, [invoked, completed]: [u64; 2]) -> String {
+pub fn operation(process: u64, request: &str, result: &str, [invoked, completed]: [u64; 2]) -> String {
     format!(
         "{{\"process\":{process},\"type\":\"invoke\",{request},\"time\":{invoked}}}\n\
          {{\"process\":{process},\"type\":\"ok\"{result},\"time\":{completed}}}\n"
     )
 }
 
-fn write(process: u64, value: &str, times: [u64; 2]) -> String {
+pub fn write(process: u64, value: &str, times: [u64; 2]) -> String {
     operation(process, &format!(r#""f":"write","value":"{value}""#), "", times)
 }
 
-fn read(process: u64, value: Option<&str>, times: [u64; 2]) -> String {
+pub fn read(process: u64, value: Option<&str>, times: [u64; 2]) -> String {
     operation(process, r#""f":"read""#, &format!(r#","value":{}"#, json!(value)), times)
 }
 
-fn transaction(process: u64, operations: &str, times: [u64; 2]) -> String {
+pub fn transaction(process: u64, operations: &str, times: [u64; 2]) -> String {
     let value = format!(r#""f":"txn","value":{operations}"#);
     operation(process, &value, &format!(",{value}"), times)
 }
 
 /// A directory with the files `a`, `b` and so on.
-struct Logs(TempDir);
+pub struct Logs(TempDir);
 
 impl Logs {
-    fn new(texts: &[&str]) -> Logs {
+    pub fn new(texts: &[&str]) -> Logs {
         let logs = Logs(tempfile::tempdir().unwrap());
         for (name, text) in ('a'..).zip(texts) {
             std::fs::write(logs.0.path().join(name.to_string()), text).unwrap();
@@ -53,7 +52,7 @@ impl Logs {
 
     /// Runs the command with the file `a` as its standard input, and checks its exit code.
     #[track_caller]
-    fn expect(&self, code: i32, args: &str) -> Output {
+    pub fn expect(&self, code: i32, args: &str) -> Output {
         let input = std::fs::File::open(self.0.path().join("a")).unwrap();
         let output =
             command().current_dir(self.0.path()).args(args.split(' ')).stdin(input).output().unwrap();
@@ -61,72 +60,14 @@ impl Logs {
         output
     }
 
-    fn text(&self, name: &str) -> String {
+    pub fn text(&self, name: &str) -> String {
         std::fs::read_to_string(self.0.path().join(name)).unwrap()
     }
 }
 
 #[track_caller]
-fn assert_has(text: &str, part: &str) {
+pub fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "{part:?} is not in {text:?}");
-}
-
-#[test]
-fn warning_says_what_backward_times_mean_for_the_verdict() {
-    let writer = write(2, "on", [1000, 1001]);
-    let stale = [HEADER, &read(1, None, [5000, 5001]), &writer].concat();
-    let correct = [HEADER, &read(1, Some("on"), [5000, 5001]), &writer].concat();
-    let logs = Logs::new(&[&stale, &correct]);
-    let step = "warning: the times run backwards: line 4 is 4.001µs earlier than line 3";
-    for args in ["a", "-", "--follow a", "--follow -", "--verdict-only a"] {
-        let output = logs.expect(0, args);
-        assert_has(stderr(&output), step);
-        assert_has(stderr(&output), "pass can hide a stale read");
-        assert_has(stderr(&output), "--order-by-time");
-    }
-    assert_has(stderr(&logs.expect(1, "b")), "this violation can be a false alarm");
-    for format in ["json", "junit", "github"] {
-        assert_has(stdout(&logs.expect(0, &format!("-o {format} a"))), "the times run backwards");
-    }
-    logs.expect(0, "--html page a");
-    assert_has(&logs.text("page"), step);
-    logs.expect(1, "--order-by-time a");
-    logs.expect(1, "--order-by-time -");
-    assert_eq!(stderr(&logs.expect(0, "--order-by-time b")), "");
-}
-
-#[test]
-fn warning_is_absent_without_backward_times() {
-    let equal =
-        [HEADER, &write(1, "on", [7, 7]), "{\"type\":\"note\",\"time\":1}\n", &read(2, Some("on"), [7, 9])]
-            .concat();
-    let untimed = equal.replace(",\"time\":7", "");
-    let logs = Logs::new(&[&equal, &untimed]);
-    for args in ["a b", "--follow a b", "-o json a b"] {
-        let output = logs.expect(0, args);
-        assert_eq!(stderr(&output), "");
-        assert!(!stdout(&output).contains("warning"));
-    }
-}
-
-#[test]
-fn warning_of_follow_comes_before_the_input_ends() {
-    let mut child = command()
-        .args(["--follow", "-"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut input = child.stdin.take().unwrap();
-    input.write_all([HEADER, &read(1, None, [50, 51]), &write(2, "on", [1, 2])].concat().as_bytes()).unwrap();
-    let mut errors = std::io::BufReader::new(child.stderr.take().unwrap());
-    let (sender, receiver) = std::sync::mpsc::channel();
-    std::thread::spawn(move || sender.send(std::io::BufRead::lines(&mut errors).next()));
-    let warning = receiver.recv_timeout(Duration::from_secs(30));
-    drop(input);
-    assert!(child.wait().unwrap().success());
-    assert_has(&warning.unwrap().unwrap().unwrap(), "the times run backwards");
 }
 
 #[test]
@@ -141,7 +82,6 @@ fn merge_separates_equal_process_numbers_and_names_the_files() {
         &writer,
         HEADER,
     ]);
-    logs.expect(0, "a b");
     assert_has(stderr(&logs.expect(2, "d")), "--order-by-time");
     for files in ["a b", "b a", "c a", "d", "- b", "f a b", "--model register c e"] {
         logs.expect(1, &format!("--order-by-time {files}"));
@@ -203,7 +143,7 @@ fn merge_reads_every_format_and_spelling_of_times() {
     let logs = Logs::new(&[&joined, &joined.replace(":index", ":number")]);
     assert_has(stderr(&logs.expect(2, "a")), "--order-by-time");
     logs.expect(1, "--order-by-time a");
-    assert_has(stderr(&logs.expect(0, "b")), "line 6 is 5µs earlier than line 3");
+    assert_has(stdout(&logs.expect(5, "b")), "from 5000 at line 1 to 2000 at line 8");
 }
 
 #[test]
@@ -272,11 +212,17 @@ fn clock_error_hides_no_stale_read_beyond_it() {
 }
 
 #[test]
-fn clock_error_that_covers_the_whole_history_is_a_warning() {
+fn clock_error_that_covers_the_whole_history_excuses_no_stale_read() {
     // These times are in milliseconds, and the read is a minute late.
-    let logs = Logs::new(&[&[HEADER, &write(0, "on", [0, 10])].concat(), &read(0, None, [60_000, 60_010])]);
-    assert_has(stderr(&logs.expect(0, "--order-by-time --clock-error 2ms a b")), "must be in nanoseconds");
-    assert_eq!(stderr(&logs.expect(0, "--order-by-time --clock-error 60us a b")), "");
+    let late = |value| read(0, value, [60_000, 60_010]);
+    let logs = Logs::new(&[&[HEADER, &write(0, "on", [0, 10])].concat(), &late(None), &late(Some("on"))]);
+    for writer in ["a", "-"] {
+        let output = logs.expect(5, &format!("--order-by-time --clock-error 2ms {writer} b"));
+        assert_has(stdout(&output), "not in nanoseconds");
+        logs.expect(0, &format!("--order-by-time --clock-error 2ms {writer} c"));
+    }
+    logs.expect(0, "--order-by-time --clock-error 60us a b");
+    assert!(!stdout(&logs.expect(1, "--order-by-time a b")).contains("--clock-error"));
 }
 
 #[test]
@@ -320,8 +266,10 @@ fn merge_orders_transactions_in_real_time() {
         &reader.replace("\"process\":1", "\"process\":0"),
         &format!("\n\n\n\n{}", transaction(5, r#"[["append",1,7]]"#, [1, 2])),
     ]);
-    assert_has(stderr(&logs.expect(0, "a")), "this pass can hide a stale read");
-    assert_has(stderr(&logs.expect(0, "--consistency serializable a")), "does not depend on");
+    logs.expect(5, "a");
+    logs.expect(5, "--allow-unproved a");
+    logs.expect(0, "--consistency serializable a");
+    logs.expect(0, "--consistency strong-session-serializable a");
     logs.expect(1, "--order-by-time a");
     assert_has(stdout(&logs.expect(1, "--order-by-time --html page b c")), " at c:1, where it is process 0");
     assert_has(stdout(&logs.expect(1, "--order-by-time -o json b c")), "\"file\":\"c\"");

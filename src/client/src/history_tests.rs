@@ -188,7 +188,7 @@ fn a_file_gets_what_memory_gets() {
 
 // Threads exist in the real build only; the simulator refuses them.
 #[cfg(not(madsim))]
-/// Regression: a thread that was descheduled after reading the clock made `eraft-check` warn of times that run backwards.
+/// Regression: a thread that was descheduled after reading the clock wrote times that run backwards.
 #[test]
 fn recorder_reads_the_clock_while_no_other_thread_can_write() {
     let recorder = Recorder::in_memory();

@@ -12,14 +12,14 @@
 //! sequence, because their process order is a dependency of its own.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::Origin;
-use super::entries::Time;
 use crate::check::{Options, process_order};
 use crate::read::AnyHistory;
 use crate::read::transactions::Recording;
 use crate::report::{Report, Verdict};
+use crate::survey::Time;
 
 /// The time of an event of the sorted sequence.
 #[derive(Clone, Copy)]
@@ -35,6 +35,7 @@ pub struct Merged {
     /// For each event of the widened sequence, its number in the sorted one. Empty if both order the same operations.
     sorted_events: Vec<usize>,
     is_widened: bool,
+    length: Duration,
 }
 
 impl Merged {
@@ -44,6 +45,7 @@ impl Merged {
         origins: BTreeMap<u64, Origin>,
         events: &[Option<Stamp>],
         clock_error: Time,
+        length: Duration,
     ) -> Merged {
         let mut ranks = Vec::with_capacity(events.len());
         let mut latest = Stamp { time: Time::MIN / 2, is_completion: true };
@@ -66,7 +68,7 @@ impl Merged {
             ranks.sort_unstable();
             sorted_events.extend(ranks.into_iter().map(|(_, _, event)| event));
         }
-        let mut merged = Merged { recording, origins, sorted_events, is_widened: false };
+        let mut merged = Merged { recording, origins, sorted_events, is_widened: false, length };
         if matches!(merged.recording, Recording::Transactions(_)) {
             merged.widen();
         }
@@ -78,15 +80,14 @@ impl Merged {
         &self.recording
     }
 
-    /// The time from the first event to the last one, if any event has a time.
-    pub fn length(&mut self) -> Option<std::time::Duration> {
-        let mut earliest_ns = u64::MAX;
-        let mut latest_ns = 0;
-        self.recording.each_time(&mut |_, time_ns| {
-            earliest_ns = earliest_ns.min(time_ns);
-            latest_ns = latest_ns.max(time_ns);
-        });
-        latest_ns.checked_sub(earliest_ns).map(std::time::Duration::from_nanos)
+    /// The time from the first event to the last one.
+    pub fn length(&self) -> Duration {
+        self.length
+    }
+
+    /// See [`Survey::unchecked`](crate::survey::Survey::unchecked).
+    pub fn unchecked(&self) -> Option<String> {
+        super::survey::unchecked(self.operations()?)
     }
 
     /// The file that has `process`. `None` if the events have no process numbers.

@@ -11,11 +11,7 @@ use crate::read::jepsen_edn::each_entry;
 use crate::read::jepsen_edn::entry::field;
 use crate::read::lines::{Line, Malformed, offset};
 use crate::read::{json, jsonl};
-
-/// A time in billionths of a nanosecond, because Jepsen's formats allow fractions.
-pub(super) type Time = i128;
-
-pub(super) const NANOSECOND: Time = 1_000_000_000;
+use crate::survey::{NANOSECOND, Time};
 
 /// Larger times are rejected, so that sums and differences of times cannot overflow.
 const NANOSECONDS_MAX: f64 = 1e27;

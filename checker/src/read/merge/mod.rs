@@ -4,9 +4,11 @@
 //! back to the lines of the files. [`Merged::check`] accounts for equal times and for clock error.
 
 mod check;
+mod clocks;
 mod entries;
 mod order;
 mod positions;
+mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::BufRead;
@@ -18,9 +20,12 @@ use crate::read::header::{Subject, read_header};
 use crate::read::lines::{Line, Lines, Malformed, TEXT_BYTES_MAX};
 use crate::read::transactions::Recording;
 use crate::read::{AnyHistory, Format, Source, json};
+use crate::survey::{NANOSECOND, Time};
 pub use check::Merged;
-use entries::{Entry, Kind, NANOSECOND, Syntax, Time};
+pub use clocks::{fractional_times, times_of_lines};
+use entries::{Entry, Kind, Syntax};
 use order::Log;
+pub use survey::{survey, uses_order};
 
 /// An error in one of the merged files.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -47,6 +52,7 @@ pub struct Origin {
 pub struct Merge {
     source: Source,
     clock_error: Time,
+    is_tolerant: bool,
     files: Vec<String>,
     logs: Vec<Log>,
     syntax: Option<Syntax>,
@@ -85,7 +91,31 @@ impl Merge {
     /// Starts a history whose clocks differ by at most `clock_error`.
     pub fn new(source: Source, clock_error: Duration) -> Merge {
         let clock_error = clock_error.as_nanos() as Time * NANOSECOND;
-        Merge { source, clock_error, files: Vec::new(), logs: Vec::new(), syntax: None, header: None }
+        Merge {
+            source,
+            clock_error,
+            is_tolerant: false,
+            files: Vec::new(),
+            logs: Vec::new(),
+            syntax: None,
+            header: None,
+        }
+    }
+
+    /// Starts a history without clock error, which accepts missing times and processes whose times run backwards. Its verdict is
+    /// a second opinion on the order of the lines.
+    pub fn tolerant(source: Source) -> Merge {
+        Merge { is_tolerant: true, ..Merge::new(source, Duration::ZERO) }
+    }
+
+    /// The allowance for clock error.
+    pub fn clock_error(&self) -> Duration {
+        duration(self.clock_error)
+    }
+
+    /// Quotes the times of the files so far, if they have a gap that suggests different units or origins.
+    pub fn gap(&self) -> Option<String> {
+        clocks::gap(&self.logs, &self.files)
     }
 
     /// Adds the file `name`.
@@ -152,6 +182,12 @@ impl Merge {
 
     /// Returns the history. With `as_transactions`, it is read as by [`Source::read_transactions`].
     pub fn finish(mut self, as_transactions: bool) -> Result<Merged, MergeError> {
+        let spans = clocks::spans(&self.logs);
+        let end = spans.iter().map(|(_, end, _)| *end).max();
+        let length = end.map_or(Duration::ZERO, |end| duration(end - spans[0].0));
+        if self.is_tolerant {
+            self.logs = self.logs.drain(..).flat_map(clocks::untangle).collect();
+        }
         let numbers = order::process_numbers(&self.logs);
         let mut origins = BTreeMap::new();
         for ((log, process), number) in &numbers {
@@ -194,7 +230,7 @@ impl Merge {
             position.line = file_lines[position.line];
         });
         recording.notes_mut().iter_mut().for_each(|note| note.line = file_lines[note.line]);
-        Ok(Merged::new(recording, origins, &events, self.clock_error))
+        Ok(Merged::new(recording, origins, &events, self.clock_error, length))
     }
 
     fn join(&self, process_numbers: &BTreeMap<(usize, u64), u64>) -> Result<Joined, MergeError> {
@@ -228,6 +264,11 @@ impl Merge {
         }
         Ok(joined)
     }
+}
+
+/// Rounds up to a nanosecond.
+fn duration(time: Time) -> Duration {
+    Duration::from_nanos(u64::try_from((time + NANOSECOND - 1) / NANOSECOND).unwrap_or(u64::MAX))
 }
 
 impl Joined {

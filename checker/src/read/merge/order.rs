@@ -6,12 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
-use std::time::Duration;
 
-use super::entries::{Entry, Kind, NANOSECOND, Time};
+use super::entries::{Entry, Kind};
 use crate::history::Misfit;
 use crate::models::event::EventType;
 use crate::read::lines::Malformed;
+use crate::survey::Time;
 
 /// The entries of a file, or of its part between two headers.
 pub(super) struct Log {
@@ -114,8 +114,8 @@ pub(super) fn slots(
 /// The error for a process whose own times contradict its order. Its clock was set back, or two processes share the number,
 /// and the two causes need different orders.
 fn runs_backwards(process: u64, latest: &Latest, time: Time) -> String {
-    let nanoseconds = (latest.time - time + NANOSECOND - 1) / NANOSECOND;
-    let step = Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX));
+    let step = super::duration(latest.time - time);
+    let nanoseconds = step.as_nanos();
     format!(
         "the time of process {process} is {step:?} earlier than at line {}; if this file joins logs that use the same process \
          numbers, pass them as separate files; if the clock was set back, pass --clock-error {nanoseconds}ns",

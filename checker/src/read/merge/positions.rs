@@ -33,26 +33,21 @@ impl Recording {
         }
     }
 
+    /// Calls `visit` with the process of each operation that may have been executed.
+    pub(super) fn each_process(&self, visit: &mut dyn FnMut(u64)) {
+        match self {
+            Recording::Operations(any, _) => {
+                any_model!(&**any, history => history.operations.iter().for_each(|operation| visit(operation.process)));
+            }
+            Recording::Transactions(history) => history.processes().for_each(visit),
+        }
+    }
+
     pub(super) fn notes_mut(&mut self) -> &mut [Note] {
         match self {
             Recording::Operations(any, _) => any_model!(&mut **any, history => &mut history.notes),
             Recording::Transactions(history) => history.notes_mut(),
         }
-    }
-
-    /// Calls `visit` with the line and the time of each event that has a time, in the order of the events.
-    #[doc(hidden)] // shared with the `eraft-check` binary
-    pub fn each_time(&mut self, visit: &mut dyn FnMut(usize, u64)) {
-        // An event without a time keeps line 0.
-        let mut events = Vec::new();
-        self.each_position(&mut |position, _| {
-            let Some(time) = position.time_ns.get() else { return };
-            if events.len() <= position.event {
-                events.resize(position.event + 1, (0, 0));
-            }
-            events[position.event] = (position.line, time);
-        });
-        events.into_iter().filter(|(line, _)| *line > 0).for_each(|(line, time)| visit(line, time));
     }
 }
 

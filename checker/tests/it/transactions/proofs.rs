@@ -81,7 +81,7 @@ fn search_that_reaches_a_limit_leaves_its_model_unproved() {
         (Options { timeout: Some(std::time::Duration::ZERO), ..default }, "the timeout expired"),
     ] {
         let report = history.check(&[ReadCommitted, Serializable], &options);
-        assert_eq!((report.verdict, &report.unproved[..]), (Verdict::Valid, &[Serializable][..]));
+        assert_eq!((report.verdict, &report.unproved[..]), (Verdict::Undecided, &[Serializable][..]));
         assert!(
             report.reason.contains(&format!("serializable remains unproved, because {cause}")),
             "{}",
