@@ -168,7 +168,7 @@ mod verify;
 pub use check::minimize::minimize;
 pub use check::{Options, check, linearize};
 pub use history::{Failed, History, HistoryBuilder, Misfit, Note, Operation, Optional, Outcome, Position};
-pub use model::{Class, Content, Entry, Model, Passage, Reveal, Tally};
+pub use model::{Class, Content, Entry, Model, Passage, Reveal, Tally, Touch};
 pub use models::ModelKind;
 pub use models::event::{Event, EventType, FieldError, Wire};
 pub use online::{Online, OnlineOptions};

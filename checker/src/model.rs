@@ -124,6 +124,17 @@ pub enum Passage<'a> {
     Idle,
 }
 
+/// What an operation does to one of its keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Touch {
+    /// Reads or compares the value.
+    Reads,
+    /// Writes a value that depends on the previous one, like an append.
+    Extends,
+    /// Writes a value that is independent of the previous one, or deletes the key.
+    Replaces,
+}
+
 /// A sequential specification.
 pub trait Model: Clone + Send + Sync {
     /// The state of one partition.
@@ -201,6 +212,12 @@ pub trait Model: Clone + Send + Sync {
     /// unusable.
     fn initial(&self) -> Option<Content<'_>> {
         None
+    }
+
+    /// The keys of the operation. They select the evidence for a violation where [`Model::reveal`] says nothing, and affect no
+    /// verdict.
+    fn touches<'a>(&self, _op: &'a Self::Op, _ret: Option<&Self::Ret>) -> Vec<(&'a Value, Touch)> {
+        Vec::new()
     }
 
     /// Returns the same model for one partition, with `state` as its initial state. The online checker uses

@@ -27,8 +27,8 @@ use crate::engine::fast::begins_with;
 use crate::engine::part::Part;
 use crate::engine::{OperationOf, decide, known_after};
 use crate::evidence::{Found, not_failed};
-use crate::history::{History, Outcome};
-use crate::model::{Class, Content, Model, Passage, Reveal};
+use crate::history::{History, Operation, Outcome};
+use crate::model::{Class, Content, Model, Passage, Reveal, Touch};
 use crate::partition::Partitions;
 use crate::sorted::by_rank;
 use crate::value::Value;
@@ -44,6 +44,13 @@ const CORE_STEPS_MAX: u64 = 1_000_000;
 
 /// Operations in the core of a report. Many are hard to look through, but what is not proven is worse.
 const CORE_MAX: usize = 40;
+
+/// The maximum number of operations whose core is searched if they reveal no values. None of their writes can be removed, so
+/// each try is slow.
+const OPAQUE_MAX: usize = 60;
+
+/// The maximum number of writes of one key that [`latest_writes`] returns.
+const LATEST_MAX: usize = 3;
 
 /// Returns a small, non-linearizable part of `history`, or `None` if no violation is found. Explaining this
 /// part is enough to explain the violation.
@@ -125,8 +132,8 @@ pub(crate) fn needed<'a, M: Model>(
     Some(needed)
 }
 
-/// Returns a few operations of the partition that form a violation on their own. They include `last`, the
-/// first operation whose result cannot be linearized. Returns an empty list if no small set is found.
+/// Returns a few operations of the partition that explain its violation. They include `last`, the first operation whose result
+/// cannot be linearized. Returns an empty list if no small set is found.
 pub(crate) fn core_of<'a, M: Model>(
     model: &M,
     part: Part<'_, 'a, M>,
@@ -139,6 +146,12 @@ pub(crate) fn core_of<'a, M: Model>(
     };
     let mut shrinker = Shrinker { model, options, tries: 0, steps_left: CORE_STEPS_MAX, deadline };
     let mut small = known_after(part.iter().cloned(), event);
+    let is_opaque = |operation: &OperationOf<M>| {
+        model.reveal(&operation.op, None) == Reveal::Nothing && !is_read(model, operation)
+    };
+    if small.len() > OPAQUE_MAX && !model.touches(&last.op, None).is_empty() && small.iter().any(is_opaque) {
+        return latest_writes(model, part, last);
+    }
     if !shrinker.is_violation(&small) {
         return Vec::new();
     }
@@ -168,9 +181,71 @@ pub(crate) fn core_of<'a, M: Model>(
         };
         had_returned || made()
     };
-    let whole = |small: &OperationOf<M>| part.iter().find(|operation| operation.invoked == small.invoked);
-    let told: Vec<_> = small.iter().filter_map(whole).filter(is_told).collect();
+    let whole: BTreeMap<_, _> = part.iter().map(|operation| (operation.invoked.event, operation)).collect();
+    let mut told: Vec<_> = small.iter().map(|small| whole[&small.invoked.event]).filter(is_told).collect();
+    let replaced = last_replacements(model, told.iter().copied().filter(|it| precedes(it, last)));
+    told.retain(|operation| {
+        let mut written = model.touches(&operation.op, operation.ret());
+        written.retain(|(_, touch)| *touch != Touch::Reads);
+        let is_replaced = |key| replaced.get(key).is_some_and(|later| precedes(operation, later));
+        let is_read_back = match model.reveal(&operation.op, None) {
+            Reveal::Writes(new) | Reveal::Swaps { new, .. } => new != Content::Absent && is_shown(new),
+            _ => false,
+        };
+        written.is_empty() || is_read_back || !written.iter().all(|(key, _)| is_replaced(*key))
+    });
     if told.len() > CORE_MAX { Vec::new() } else { told }
+}
+
+/// Returns `last`, and the writes that had most recently given its keys their values when it returned.
+fn latest_writes<'a, M: Model>(
+    model: &M,
+    part: Part<'_, 'a, M>,
+    last: &OperationOf<M>,
+) -> Vec<&'a OperationOf<M>> {
+    let returned = |operation: &OperationOf<M>| operation.returned().map_or(usize::MAX, |at| at.event);
+    let mut earlier: Vec<_> = part.iter().filter(|operation| returned(operation) <= returned(last)).collect();
+    by_rank(&mut earlier, |operation| [returned(operation), 0]);
+    let mut core = Vec::from_iter(earlier.pop());
+    for (key, _) in model.touches(&last.op, last.ret()) {
+        let write = |operation: &&'a OperationOf<M>| {
+            let mut touches = model.touches(&operation.op, operation.ret()).into_iter();
+            touches.find(|it| it.0 == key && it.1 != Touch::Reads).map(|(_, touch)| (*operation, touch))
+        };
+        for (operation, touch) in earlier.iter().rev().filter_map(write).take(LATEST_MAX) {
+            core.push(operation);
+            if touch == Touch::Replaces {
+                break;
+            }
+        }
+    }
+    by_rank(&mut core, |operation| [operation.invoked.event, 0]);
+    core.dedup_by_key(|operation| operation.invoked.event);
+    if (2..=CORE_MAX).contains(&core.len()) { core } else { Vec::new() }
+}
+
+/// A controller's query counts as a read too, although its answer may settle where shards are.
+fn is_read<M: Model>(model: &M, operation: &OperationOf<M>) -> bool {
+    [operation.ret(), None].into_iter().any(|ret| model.class(&operation.op, ret) == Class::ReadOnly)
+}
+
+fn precedes<O, R>(earlier: &Operation<O, R>, later: &Operation<O, R>) -> bool {
+    earlier.returned().is_some_and(|returned| returned.event < later.invoked.event)
+}
+
+/// For each key, the last of `operations` to be invoked that replaces its value.
+fn last_replacements<'a, M: Model>(
+    model: &M,
+    operations: impl Iterator<Item = &'a OperationOf<M>>,
+) -> BTreeMap<&'a Value, &'a OperationOf<M>> {
+    let mut last = BTreeMap::new();
+    for operation in operations {
+        let touches = model.touches(&operation.op, operation.ret());
+        last.extend(
+            touches.into_iter().filter(|it| it.1 == Touch::Replaces).map(|(key, _)| (key, operation)),
+        );
+    }
+    last
 }
 
 struct Shrinker<'m, M: Model> {
@@ -194,13 +269,8 @@ impl<M: Model> Shrinker<'_, M> {
     }
 
     fn shrink(&mut self, operations: &mut Vec<OperationOf<M>>) {
-        // A controller's query counts as a read too, although its answer may settle where shards are.
-        let is_read = |operation: &&OperationOf<M>| {
-            let answers = [operation.ret(), None];
-            answers.into_iter().any(|ret| self.model.class(&operation.op, ret) == Class::ReadOnly)
-        };
-        let reads: Vec<usize> =
-            operations.iter().filter(is_read).map(|operation| operation.invoked.event).collect();
+        let reads = operations.iter().filter(|operation| is_read(self.model, operation));
+        let reads: Vec<usize> = reads.map(|operation| operation.invoked.event).collect();
         self.without(operations, reads.iter().map(|read| vec![*read]).collect(), false);
         let mentions = self.mentions(operations);
         self.without(operations, mentions, false);

@@ -9,7 +9,6 @@ use serde::de::{self, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::model::Model;
-use crate::models::bank::Bank;
 use crate::models::controller::{Configuration, GroupId};
 use crate::value::Value;
 
@@ -180,12 +179,6 @@ pub trait Wire: Model {
 
     /// Encodes a result into an `ok` event whose `f` is already set.
     fn encode_ret(&self, ret: &Self::Ret, event: &mut Event);
-
-    /// The bank whose account names the events may use.
-    #[doc(hidden)]
-    fn bank(&self) -> Option<&Bank> {
-        None
-    }
 }
 
 impl Event {

@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::history::History;
-use crate::model::{Class, Content, Model, Reveal};
+use crate::model::{Class, Content, Model, Reveal, Touch};
 use crate::models::event::{Event, FieldError, Wire};
 use crate::models::kv::{Kv, KvOp, KvRet, KvState};
 use crate::value::Value;
 
 /// The name of a put whose value may expire.
-pub(crate) const PUT_EXPIRING: &str = "put-expiring";
+const PUT_EXPIRING: &str = "put-expiring";
 const CAS_EXPIRING: &str = "cas-expiring";
 const REQUESTS: &str = "get, put, put-expiring, append, delete, cas, cas-expiring";
 
@@ -166,6 +166,15 @@ impl Model for ExpiringKv {
 
     fn initial(&self) -> Option<Content<'_>> {
         self.kv.initial()
+    }
+
+    fn touches<'a>(&self, request: &'a ExpiringOp, ret: Option<&KvRet>) -> Vec<(&'a Value, Touch)> {
+        let touch = match request.op {
+            _ if self.kv.class(&request.op, ret) == Class::ReadOnly => Touch::Reads,
+            KvOp::Append { .. } => Touch::Extends,
+            _ => Touch::Replaces,
+        };
+        vec![(request.op.key(), touch)]
     }
 
     fn starting_at(&self, state: &ExpiringState) -> Option<ExpiringKv> {

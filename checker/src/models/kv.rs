@@ -153,8 +153,6 @@ pub struct Kv {
     initial: Option<Value>,
     /// The sorted values that the partition's operations read or compare with. `None` before [`Model::focus`].
     observed: Option<Arc<[Value]>>,
-    /// Whether the history sets the initial values itself, as with `initial_from_reads`. `--initial` is then not allowed.
-    pub(crate) initial_from_reads: bool,
 }
 
 impl Kv {
@@ -173,7 +171,14 @@ impl Kv {
         self.initial.as_ref()
     }
 
-    fn state_of(&self, value: &Value) -> KvState {
+    /// Returns the model for a partition whose operations read or compare with only these values.
+    pub(super) fn observing(&self, mut observed: Vec<Value>) -> Kv {
+        observed.sort_unstable();
+        observed.dedup();
+        Kv { initial: self.initial.clone(), observed: Some(observed.into()) }
+    }
+
+    pub(super) fn state_of(&self, value: &Value) -> KvState {
         self.folded(KvState::Value(value.clone()))
     }
 
@@ -202,7 +207,7 @@ impl Kv {
             })
     }
 
-    fn append(&self, state: &KvState, tail: &Value) -> KvState {
+    pub(super) fn append(&self, state: &KvState, tail: &Value) -> KvState {
         match state.bytes() {
             Some(held) => self.folded(KvState::Value(Value::new(&[held, tail.as_bytes()].concat()))),
             None if matches!(state, KvState::Missing) => self.state_of(tail),
@@ -216,7 +221,7 @@ fn content(value: Option<&Value>) -> Content<'_> {
     value.map_or(Content::Absent, |value| Content::Bytes(value.as_bytes()))
 }
 
-fn holds(state: &KvState, value: Option<&Value>) -> bool {
+pub(super) fn holds(state: &KvState, value: Option<&Value>) -> bool {
     match value {
         Some(value) => state.bytes() == Some(value.as_bytes()),
         None => matches!(state, KvState::Missing),
@@ -318,7 +323,7 @@ impl Model for Kv {
     }
 
     fn starting_at(&self, state: &KvState) -> Option<Kv> {
-        Some(Kv { initial: Some(Value::new(state.bytes()?)), observed: self.observed.clone(), ..*self })
+        Some(Kv { initial: Some(Value::new(state.bytes()?)), observed: self.observed.clone() })
     }
 
     fn focus<'a>(&self, operations: impl Iterator<Item = (&'a KvOp, Option<&'a KvRet>)>) -> Kv {
@@ -327,10 +332,7 @@ impl Model for Kv {
             (KvOp::Cas { expected, .. }, _) => expected.clone(),
             _ => None,
         };
-        let mut observed: Vec<Value> = operations.filter_map(observed_by).collect();
-        observed.sort_unstable();
-        observed.dedup();
-        Kv { initial: self.initial.clone(), observed: Some(observed.into()), ..*self }
+        self.observing(operations.filter_map(observed_by).collect())
     }
 
     fn describe(&self, op: &KvOp, ret: Option<&KvRet>) -> String {

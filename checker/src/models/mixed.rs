@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::marker::PhantomData;
 
 use crate::history::{Failed, History, Operation, Outcome};
-use crate::model::{Class, Content, Entry, Model, Passage, Reveal, Tally};
+use crate::model::{Class, Content, Entry, Model, Passage, Reveal, Tally, Touch};
 use crate::models::bank::Bank;
 use crate::models::controller::Controller;
 use crate::models::counter::Counter;
@@ -19,6 +19,8 @@ use crate::models::keyed::Keyed;
 use crate::models::list::ListAppend;
 use crate::models::queue::Queue;
 use crate::models::set::{Set, WholeSet};
+use crate::models::store::Store;
+use crate::value::Value;
 
 /// One of several models. Requests and results are owned during online checking, and otherwise borrowed for `'h` from
 /// the original history.
@@ -211,6 +213,17 @@ macro_rules! models {
             }
 
             #[inline(never)]
+            fn touches<'a>(&self, op: &'a MixedOp<'h>, ret: Option<&MixedRet<'h>>) -> Vec<(&'a Value, Touch)> {
+                match (&self.model, op, ret) {
+                    $((Which::$name(model), MixedOp::$name(op), None) => model.touches(op, None),
+                    (Which::$name(model), MixedOp::$name(op), Some(MixedRet::$name(ret))) => {
+                        model.touches(op, Some(&**ret))
+                    })+
+                    _ => Vec::new(),
+                }
+            }
+
+            #[inline(never)]
             fn starting_at(&self, state: &MixedState) -> Option<Self> {
                 match (&self.model, state) {
                     $((Which::$name(model), MixedState::$name(state)) => {
@@ -275,17 +288,17 @@ macro_rules! models {
                 }
             }
         }
+    };
+}
 
+/// Implements [`Wire`] for the models whose lines are an [`Event`].
+macro_rules! wire {
+    ($($name:ident),+) => {
         impl<'h> Wire for Mixed<'h> {
-            fn bank(&self) -> Option<&Bank> {
-                match &self.model {
-                    $(Which::$name(model) => model.bank(),)+
-                }
-            }
-
             fn decode_op(&self, event: &Event) -> Result<MixedOp<'h>, FieldError> {
                 match &self.model {
                     $(Which::$name(model) => Ok(MixedOp::$name(Cow::Owned(model.decode_op(event)?))),)+
+                    Which::Store(_) => Err(event.unknown_request("another model")),
                 }
             }
 
@@ -326,7 +339,10 @@ models! {
     KeyedCounter(Keyed<Counter>),
     KeyedWholeSet(Keyed<WholeSet>),
     ExpiringKv(ExpiringKv),
+    Store(Store),
 }
+
+wire!(Counter, List, Set, WholeSet, Queue, Bank, Controller, KeyedCounter, KeyedWholeSet, ExpiringKv);
 
 /// A model that is part of [`Mixed`].
 pub(crate) trait Part: Model {

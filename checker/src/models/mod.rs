@@ -15,6 +15,7 @@ pub mod register;
 pub mod set;
 #[cfg(feature = "stateright")]
 pub mod stateright;
+pub mod store;
 pub mod whole;
 mod wire;
 mod wire_sets;

@@ -153,10 +153,6 @@ impl Wire for Queue {
 }
 
 impl Wire for Bank {
-    fn bank(&self) -> Option<&Bank> {
-        Some(self)
-    }
-
     fn decode_op(&self, event: &Event) -> Result<BankOp, FieldError> {
         without_key(event)?;
         match event.request()? {

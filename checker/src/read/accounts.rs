@@ -9,9 +9,11 @@ use serde_json::{Map, Value};
 
 use crate::models::bank::Bank;
 use crate::models::event::{Event, FieldError, balances};
+use crate::read::jsonl::{column_of, parse, parse_event};
+use crate::read::lines::{Line, Malformed};
 
 /// An event whose accounts may have names.
-pub(super) struct NamedEvent {
+struct NamedEvent {
     balances: Option<BTreeMap<String, i64>>,
     rest: Map<String, Value>,
 }
@@ -50,7 +52,7 @@ impl<'de> Visitor<'de> for NamedEvent {
 }
 
 impl NamedEvent {
-    pub(super) fn numbered(mut self, bank: &Bank) -> Result<Event, FieldError> {
+    fn numbered(mut self, bank: &Bank) -> Result<Event, FieldError> {
         let unknown = |field, name: &str| FieldError::new(field, format!("the bank has no account {name:?}"));
         let number = |field, name: &str| bank.number(name).ok_or_else(|| unknown(field, name));
         let account = |field, account: Option<Value>| match account {
@@ -74,8 +76,23 @@ impl NamedEvent {
     }
 }
 
+/// Parses an event that may name the accounts of `bank`.
+pub(super) fn parse_named(bank: &Bank, line: &Line) -> Result<Event, Malformed> {
+    // Account numbers may be in quotes, which only the slower parser accepts.
+    if !bank.has_names()
+        && let Ok(event) = parse_event(line)
+    {
+        return Ok(event);
+    }
+    let event = parse::<NamedEvent>(line)?.numbered(bank);
+    event.map_err(|error| line.malformed(column_of(&line.text, error.field), error.message))
+}
+
 /// Serializes `event` with the names of its accounts.
 pub(super) fn named(bank: &Bank, event: &Event) -> serde_json::Result<String> {
+    if !bank.has_names() {
+        return serde_json::to_string(event);
+    }
     let mut object = serde_json::to_value(event)?;
     for (field, account) in [("from", event.from), ("to", event.to)] {
         if let Some(account) = account {

@@ -43,6 +43,10 @@ struct Header {
     initial_from_reads: bool,
     /// Whether values may expire.
     expiry: bool,
+    /// Whether the events are the calls of eraft's clients.
+    calls: bool,
+    /// Whether no idempotency key of these calls was used before the recording.
+    fresh_idempotency_keys: bool,
     /// The initial balances of a bank.
     #[serde(deserialize_with = "balances")]
     accounts: Option<BTreeMap<String, i64>>,
@@ -67,6 +71,10 @@ pub(crate) struct Subject {
     pub(crate) initial_from_reads: bool,
     /// Whether values may expire.
     pub(crate) expiry: bool,
+    /// Whether the events are the calls of eraft's clients.
+    pub(crate) calls: bool,
+    /// Whether no idempotency key of these calls was used before the recording.
+    pub(crate) fresh_idempotency_keys: bool,
     /// The initial balances of all accounts of a bank.
     pub(crate) accounts: BTreeMap<String, i64>,
 }
@@ -125,12 +133,24 @@ pub(crate) fn read_header<R: BufRead>(lines: &mut Lines<R>, source: &Source) -> 
     if header.expiry && model != ModelKind::Kv {
         return Err(wrong("expiry", "\"expiry\" is allowed only for model kv".to_owned()));
     }
+    if header.calls && (model != ModelKind::Kv || initial.is_some() || initial_from_reads || header.expiry) {
+        let message = "\"calls\" is allowed only for model kv, and without an initial value, \"initial_from_reads\" or \"expiry\"";
+        return Err(wrong("calls", message.to_owned()));
+    }
+    if header.fresh_idempotency_keys && !header.calls {
+        return Err(wrong(
+            "fresh_idempotency_keys",
+            "\"fresh_idempotency_keys\" requires \"calls\"".to_owned(),
+        ));
+    }
     Ok(Subject {
         model,
         shards: header.shards.unwrap_or(SHARDS_DEFAULT),
         initial,
         initial_from_reads,
         expiry: header.expiry,
+        calls: header.calls,
+        fresh_idempotency_keys: header.fresh_idempotency_keys,
         accounts,
     })
 }

@@ -9,11 +9,8 @@ use serde::Deserialize;
 use crate::history::{Failed, History, HistoryBuilder, Misfit, Operation, Outcome, Position};
 use crate::model::Model;
 use crate::models::ModelKind;
-use crate::models::bank::Bank;
 use crate::models::event::{Event, EventType, FieldError, Wire};
 use crate::online::{Online, OnlineOptions};
-use crate::read::accounts::{NamedEvent, named};
-use crate::read::first_reads::FirstReads;
 use crate::read::lines::{Line, Lines, Malformed};
 use crate::read::plain;
 use crate::report::{Report, Verdict};
@@ -54,23 +51,30 @@ pub(super) fn parse<'a, T: Deserialize<'a>>(line: &'a Line) -> Result<T, Malform
     })
 }
 
+/// A function that parses the line of an event.
+pub(crate) type Parser<'a> = &'a mut dyn FnMut(&Line) -> Result<Event, Malformed>;
+
+pub(super) fn parse_event(line: &Line) -> Result<Event, Malformed> {
+    plain::event(&line.text).map_or_else(|| parse(line), Ok)
+}
+
 /// Reads the events after the header.
 pub(crate) fn read_events<M: Wire, R: BufRead>(
     model: &M,
     lines: &mut Lines<R>,
 ) -> Result<History<M::Op, M::Ret>, Malformed> {
-    read_events_with(model, lines, None)
+    read_events_with(model, lines, &mut parse_event)
 }
 
-/// Like [`read_events`]. With `first_reads`, the keys may already have values.
+/// Like [`read_events`], with another parser.
 pub(crate) fn read_events_with<M: Wire, R: BufRead>(
     model: &M,
     lines: &mut Lines<R>,
-    mut first_reads: Option<FirstReads>,
+    parser: Parser<'_>,
 ) -> Result<History<M::Op, M::Ret>, Malformed> {
     let mut builder = HistoryBuilder::new();
     while let Some(line) = lines.next()? {
-        add_line(model, &mut builder, &mut first_reads, line)?;
+        add_line(model, &mut builder, parser, line)?;
     }
     Ok(builder.finish())
 }
@@ -82,7 +86,7 @@ pub(crate) fn read_events_with<M: Wire, R: BufRead>(
 pub(crate) fn follow<M: Wire, R: Read>(
     model: M,
     lines: &mut Lines<BufReader<R>>,
-    mut first_reads: Option<FirstReads>,
+    parser: Parser<'_>,
     options: OnlineOptions,
     demand: Demand,
 ) -> Result<(Report, Survey), Malformed> {
@@ -102,7 +106,7 @@ pub(crate) fn follow<M: Wire, R: Read>(
         if sink.online.violation().is_some() {
             break;
         }
-        let add = |line: &Line| add_line(&model, &mut sink, &mut first_reads, line);
+        let add = |line: &Line| add_line(&model, &mut sink, parser, line);
         match lines.next().and_then(|line| line.map(add).transpose()) {
             Ok(Some(())) => {}
             Ok(None) => break,
@@ -236,50 +240,30 @@ impl<M: Wire> Sink<M> for Surveyed<'_, M> {
 fn add_line<M: Wire>(
     model: &M,
     sink: &mut impl Sink<M>,
-    first_reads: &mut Option<FirstReads>,
+    parser: Parser<'_>,
     line: &Line,
 ) -> Result<(), Malformed> {
     // Nearly all lines are events, so try that first.
-    let parsed = match model.bank() {
-        Some(bank) if bank.has_names() => parse_named(bank, line),
-        bank => match plain::event(&line.text) {
-            Some(event) => Ok(event),
-            // Account numbers may be in quotes.
-            None => parse(line).or_else(|error| bank.map_or(Err(error), |bank| parse_named(bank, line))),
-        },
-    };
-    let event = match &parsed {
+    let event = match parser(line) {
         Ok(event) => event,
-        Err(no_event) => return add_other(sink, line, no_event.clone()),
+        Err(no_event) => {
+            sink.note(line.number, note(line, no_event)?);
+            return Ok(());
+        }
     };
-    let added = match first_reads.as_mut().map_or(Ok(None), |reads| reads.replace(event)) {
-        Ok(None) => add(model, sink, event, line.number),
-        Ok(Some(events)) => events.iter().try_for_each(|event| add(model, sink, event, line.number)),
-        Err(error) => Err(error.into()),
-    };
-    added.map_err(|problem| match problem {
+    add(model, sink, &event, line.number).map_err(|problem| match problem {
         Problem::Field(error) => line.malformed(column_of(&line.text, error.field), error.message),
         Problem::Misfit(misfit) => line.malformed(column_of(&line.text, "process"), misfit.to_string()),
     })
 }
 
-/// Parses an event that may name the accounts of `bank`.
-fn parse_named(bank: &Bank, line: &Line) -> Result<Event, Malformed> {
-    let event = parse::<NamedEvent>(line)?.numbered(bank);
-    event.map_err(|error| line.malformed(column_of(&line.text, error.field), error.message))
-}
-
-/// Handles a line that failed to parse as an event. Returns `no_event` unless the line is a note or a misplaced header.
-fn add_other<M: Wire>(sink: &mut impl Sink<M>, line: &Line, no_event: Malformed) -> Result<(), Malformed> {
+/// Returns the note in a line that failed to parse as an event. The error is `no_event` unless the line is a misplaced header.
+pub(super) fn note(line: &Line, no_event: Malformed) -> Result<serde_json::Value, Malformed> {
     let probe: Probe = parse(line)?;
     if probe.format.is_some() {
         return Err(line.malformed(column_of(&line.text, "format"), LATE_HEADER));
     }
-    if probe.kind.as_ref().is_some_and(|kind| kind == "note") {
-        sink.note(line.number, parse(line)?);
-        return Ok(());
-    }
-    Err(no_event)
+    if probe.kind.is_some_and(|kind| kind == "note") { parse(line) } else { Err(no_event) }
 }
 
 enum Problem {
@@ -404,6 +388,16 @@ pub(crate) fn write_events<M: Wire>(
     history: &History<M::Op, M::Ret>,
     out: &mut impl Write,
 ) -> io::Result<()> {
+    write_events_with(model, history, &serde_json::to_string, out)
+}
+
+/// Like [`write_events`], with `text` to serialize an event.
+pub(crate) fn write_events_with<M: Wire>(
+    model: &M,
+    history: &History<M::Op, M::Ret>,
+    text: &dyn Fn(&Event) -> serde_json::Result<String>,
+    out: &mut impl Write,
+) -> io::Result<()> {
     // Lines are sorted by event number. Within one event, `info` lines for earlier operations come first, then notes,
     // then the event itself.
     let [closes, notes, happens] = [0, 1, 2];
@@ -414,10 +408,6 @@ pub(crate) fn write_events<M: Wire>(
     let mut left_open: BTreeMap<u64, Option<u64>> = BTreeMap::new();
     let info =
         |process, index| serde_json::to_string(&Event { index, ..Event::new(process, EventType::Info) });
-    let text = |event: &Event| match model.bank() {
-        Some(bank) if bank.has_names() => named(bank, event),
-        _ => serde_json::to_string(event),
-    };
     let executed = history.operations.iter().map(Request::<M>::Executed);
     let mut requests: Vec<_> = executed.chain(history.failed.iter().map(Request::Failed)).collect();
     by_rank(&mut requests, |request| [request.asked().2.event, 0]);

@@ -9,9 +9,9 @@
 //! leads to them is `inline`, so that only a crate that calls it compiles it.
 
 mod accounts;
+mod calls;
 mod edn;
 mod encoding;
-mod first_reads;
 mod header;
 mod jepsen;
 mod jepsen_edn;
@@ -42,12 +42,13 @@ use crate::models::mixed::{Mixed, MixedHistory, Part, borrowed, owned};
 use crate::models::queue::{Queue, QueueOp, QueueRet};
 use crate::models::register::{Register, RegisterOp, RegisterRet};
 use crate::models::set::{Set, SetOp, WholeSet, WholeSetOp, WholeSetRet};
+use crate::models::store::{Store, StoreOp, StoreRet};
 use crate::online::OnlineOptions;
 use crate::picture::{Interval, intervals, picture};
 use crate::read::jsonl::write_jsonl;
 use crate::read::lines::Malformed;
 pub use crate::read::source::{Guess, Source};
-use crate::report::Report;
+use crate::report::{Report, Verdict};
 use crate::value::Value;
 use crate::verify::{Flaw, verify};
 
@@ -96,6 +97,8 @@ pub enum AnyHistory {
     KeyedWholeSet(Keyed<WholeSet>, History<(Value, WholeSetOp), WholeSetRet>),
     /// A history of a key-value store whose values may expire.
     ExpiringKv(ExpiringKv, History<ExpiringOp, KvRet>),
+    /// A history of the calls of eraft's clients, or of a key-value store whose keys may already have values.
+    Store(Store, History<StoreOp, StoreRet>),
 }
 
 /// Evaluates `$body` for any model. The engine is compiled only for [`Kv`], [`Register`] and [`Mixed`], so `$body`
@@ -143,16 +146,33 @@ impl AnyHistory {
             AnyHistory::KeyedCounter(model, history) => of(model, history),
             AnyHistory::KeyedWholeSet(model, history) => of(model, history),
             AnyHistory::ExpiringKv(model, history) => of(model, history),
+            AnyHistory::Store(model, history) => of(model, history),
         }
     }
 
     /// Checks the history for linearizability.
     #[cfg_attr(not(feature = "cli"), inline)]
     pub fn check(&self, options: &Options) -> Report {
-        let accepts_initial = match self {
-            AnyHistory::Kv(model, _) => !model.initial_from_reads,
-            other => matches!(other, AnyHistory::Register(..)),
-        };
+        let mut report = self.check_strictly(options);
+        self.weigh_doubts(&mut report, options);
+        report
+    }
+
+    /// Replaces a violation in `report` if facts that a recording of calls lacks could explain it.
+    #[cfg_attr(not(feature = "cli"), inline)]
+    fn weigh_doubts(&self, report: &mut Report, options: &Options) {
+        let (AnyHistory::Store(model, history), Verdict::Violation) = (self, report.verdict) else { return };
+        let Some((lenient, relaxed)) = model.lenient(history) else { return };
+        let second = AnyHistory::Store(lenient, relaxed).check_strictly(options);
+        match second.verdict {
+            Verdict::Linearizable => model.leave_undecided(history, report),
+            _ => *report = Report { unknown: report.unknown, ..second },
+        }
+    }
+
+    #[cfg_attr(not(feature = "cli"), inline)]
+    fn check_strictly(&self, options: &Options) -> Report {
+        let accepts_initial = matches!(self, AnyHistory::Kv(..) | AnyHistory::Register(..));
         let mut report = each!(self, model, history => {
             let mut report = check(model, history, options);
             let is_explained = suspect_failed(&mut report, model, history);
@@ -189,12 +209,18 @@ impl AnyHistory {
             AnyHistory::Register(model, history) => {
                 return Some(AnyHistory::Register(model.clone(), minimize(model, history, options)?));
             }
+            AnyHistory::Store(model, history) => {
+                let lenient = model.lenient(history);
+                let (lenient, history) = lenient.as_ref().map_or((model, history), |it| (&it.0, &it.1));
+                let small = minimize(&lenient.clone().mixed(), &borrowed::<Store>(history), options)?;
+                return Some(AnyHistory::Store(lenient.clone(), owned::<Store>(small)));
+            }
             _ => {}
         }
         let (mixed, history) = self.mixed();
         let small = minimize(&mixed, &history, options)?;
         Some(match self {
-            AnyHistory::Kv(..) | AnyHistory::Register(..) => return None,
+            AnyHistory::Kv(..) | AnyHistory::Register(..) | AnyHistory::Store(..) => return None,
             AnyHistory::Counter(model, _) => AnyHistory::Counter(*model, owned::<Counter>(small)),
             AnyHistory::List(model, _) => AnyHistory::List(model.clone(), owned::<ListAppend>(small)),
             AnyHistory::Set(model, _) => AnyHistory::Set(*model, owned::<Set>(small)),
@@ -253,6 +279,7 @@ impl AnyHistory {
                 jsonl::write_header(ModelKind::Kv, &fields, out)?;
                 jsonl::write_events(model, history, out)
             }
+            AnyHistory::Store(model, history) => calls::write(model, history, out),
             AnyHistory::Register(model, history) => {
                 let kind = if model.has_cas() { ModelKind::CasRegister } else { ModelKind::Register };
                 jsonl::write_header(kind, &initial_field(model.initial_value())?, out)?;
@@ -269,7 +296,7 @@ impl AnyHistory {
                     false => serde_json::to_string(model.accounts())?,
                 };
                 jsonl::write_header(ModelKind::Bank, &format!(",\"accounts\":{accounts}"), out)?;
-                jsonl::write_events(model, history, out)
+                jsonl::write_events_with(model, history, &|event| accounts::named(model, event), out)
             }
             AnyHistory::KeyedCounter(model, history) => write_jsonl(model, ModelKind::Counter, history, out),
             AnyHistory::KeyedWholeSet(model, history) => {

@@ -23,12 +23,12 @@ use crate::models::queue::Queue;
 use crate::models::register::Register;
 use crate::models::set::{Set, WholeSet};
 use crate::online::OnlineOptions;
+use crate::read::accounts::parse_named;
 use crate::read::encoding::decoded;
-use crate::read::first_reads::FirstReads;
 use crate::read::header::{NO_HEADER, Subject, read_header};
 use crate::read::lines::{EMPTY_INPUT, Line, Lines, Malformed, TEXT_BYTES_MAX};
 use crate::read::transactions::first_transaction;
-use crate::read::{AnyHistory, Format, jepsen, jepsen_edn, json, jsonl, porcupine};
+use crate::read::{AnyHistory, Format, calls, jepsen, jepsen_edn, json, jsonl, porcupine};
 use crate::report::Report;
 use crate::survey::{Demand, Survey};
 use crate::value::Value;
@@ -145,7 +145,10 @@ impl Source {
         subject: Subject,
         lines: &mut Lines<R>,
     ) -> Result<AnyHistory, Malformed> {
-        let Subject { model, shards, initial, initial_from_reads, expiry, accounts } = subject;
+        if subject.calls || subject.initial_from_reads {
+            return calls::read(&subject, lines).map(|(model, history)| AnyHistory::Store(model, history));
+        }
+        let Subject { model, shards, initial, expiry, accounts, .. } = subject;
         let register = |model: Register, lines: &mut Lines<R>| {
             let history = jsonl::read_events(&model, lines)?;
             Ok(AnyHistory::Register(model, history))
@@ -153,15 +156,12 @@ impl Source {
         match model {
             ModelKind::Kv if expiry => {
                 let model = ExpiringKv::new(Kv::starting_with(initial));
-                let history =
-                    jsonl::read_events_with(&model, lines, initial_from_reads.then(FirstReads::with_expiry))?;
+                let history = jsonl::read_events(&model, lines)?;
                 Ok(AnyHistory::ExpiringKv(model.for_history(&history), history))
             }
             ModelKind::Kv => {
-                let mut model = Kv::starting_with(initial);
-                model.initial_from_reads = initial_from_reads;
-                let history =
-                    jsonl::read_events_with(&model, lines, initial_from_reads.then(FirstReads::default))?;
+                let model = Kv::starting_with(initial);
+                let history = jsonl::read_events(&model, lines)?;
                 Ok(AnyHistory::Kv(model, history))
             }
             ModelKind::Register => register(Register::plain().starting_with(initial), lines),
@@ -187,7 +187,7 @@ impl Source {
             }
             ModelKind::Bank => {
                 let model = Bank::named(accounts);
-                let history = jsonl::read_events(&model, lines)?;
+                let history = jsonl::read_events_with(&model, lines, &mut |line| parse_named(&model, line))?;
                 Ok(AnyHistory::Bank(model, history))
             }
             ModelKind::Ctrler => {
@@ -220,8 +220,7 @@ impl Source {
                 "--follow supports only the JSON Lines format; check this file without --follow",
             ));
         }
-        let Subject { model, shards, initial, initial_from_reads, expiry, accounts } =
-            read_header(lines, self)?;
+        let subject = read_header(lines, self)?;
         if let Some(line) = first_transaction(lines)? {
             return Err(Malformed::new(
                 line,
@@ -229,34 +228,32 @@ impl Source {
                 "--follow cannot check transactions; check this file without --follow",
             ));
         }
-        let begins_empty = has_initial_value(model) && initial.is_none() && !initial_from_reads;
+        if subject.calls || subject.initial_from_reads {
+            return calls::follow(&subject, lines, options);
+        }
+        let Subject { model, shards, initial, expiry, accounts, .. } = subject;
+        let begins_empty = has_initial_value(model) && initial.is_none();
         let demand = match model {
             ModelKind::WholeSet => Demand::ReadOfEachKey,
-            _ if initial_from_reads || expiry => Demand::ResultAfterWrite,
+            _ if expiry => Demand::ResultAfterWrite,
             _ => Demand::AnyResult,
         };
-        let mixed =
-            |model: Mixed<'static>, lines: &mut Lines<_>| jsonl::follow(model, lines, None, options, demand);
+        let bank = Bank::named(accounts);
+        let parser = &mut |line: &Line| match model {
+            ModelKind::Bank => parse_named(&bank, line),
+            _ => jsonl::parse_event(line),
+        };
+        let mut mixed = |model: Mixed<'static>, lines: &mut Lines<_>| {
+            jsonl::follow(model, lines, parser, options, demand)
+        };
         let followed = match model {
-            ModelKind::Kv if expiry => jsonl::follow(
-                ExpiringKv::new(Kv::starting_with(initial)).mixed(),
-                lines,
-                initial_from_reads.then(FirstReads::with_expiry),
-                options,
-                demand,
-            ),
-            ModelKind::Kv => jsonl::follow(
-                Kv::starting_with(initial),
-                lines,
-                initial_from_reads.then(FirstReads::default),
-                options,
-                demand,
-            ),
+            ModelKind::Kv if expiry => mixed(ExpiringKv::new(Kv::starting_with(initial)).mixed(), lines),
+            ModelKind::Kv => jsonl::follow(Kv::starting_with(initial), lines, parser, options, demand),
             ModelKind::Register => {
-                jsonl::follow(Register::plain().starting_with(initial), lines, None, options, demand)
+                jsonl::follow(Register::plain().starting_with(initial), lines, parser, options, demand)
             }
             ModelKind::CasRegister => {
-                jsonl::follow(Register::with_cas().starting_with(initial), lines, None, options, demand)
+                jsonl::follow(Register::with_cas().starting_with(initial), lines, parser, options, demand)
             }
             ModelKind::Counter if is_keyed(lines)? => mixed(Keyed(Counter).mixed(), lines),
             ModelKind::Counter => mixed(Counter.mixed(), lines),
@@ -265,7 +262,7 @@ impl Source {
             ModelKind::WholeSet if is_keyed(lines)? => mixed(Keyed(WholeSet).mixed(), lines),
             ModelKind::WholeSet => mixed(WholeSet.mixed(), lines),
             ModelKind::Queue => mixed(Queue::new().mixed(), lines),
-            ModelKind::Bank => mixed(Bank::named(accounts).mixed(), lines),
+            ModelKind::Bank => mixed(bank.clone().mixed(), lines),
             ModelKind::Ctrler => mixed(Controller::new(shards).mixed(), lines),
         };
         let (mut report, survey) = followed?;

@@ -11,8 +11,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::history::History;
 use crate::model::{Class, Model, Passage};
 use crate::models::event::{Event, EventType, Wire};
+use crate::models::store::{Store, StoreOp, StoreRet};
 
 /// What a history must observe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,17 +54,50 @@ pub(crate) struct Coverage<M: Model> {
     is_complete: bool,
 }
 
-fn is_read<M: Model>(model: &M, op: &M::Op) -> bool {
-    model.class(op, None) == Class::ReadOnly || model.passage(op, None) == Some(Passage::MayLeave)
+/// A model whose requests and results can be classified.
+pub(crate) trait Covered: Model {
+    fn is_read(&self, op: &Self::Op) -> bool;
+    fn has_result(&self, op: &Self::Op, ret: &Self::Ret) -> bool;
 }
 
-fn has_result<M: Wire>(model: &M, ret: &M::Ret) -> bool {
-    let mut event = Event::new(0, EventType::Ok);
-    model.encode_ret(ret, &mut event);
-    event != Event::new(0, EventType::Ok)
+impl<M: Wire> Covered for M {
+    fn is_read(&self, op: &M::Op) -> bool {
+        self.class(op, None) == Class::ReadOnly || self.passage(op, None) == Some(Passage::MayLeave)
+    }
+
+    fn has_result(&self, _op: &M::Op, ret: &M::Ret) -> bool {
+        let mut event = Event::new(0, EventType::Ok);
+        self.encode_ret(ret, &mut event);
+        event != Event::new(0, EventType::Ok)
+    }
 }
 
-impl<M: Wire> Coverage<M> {
+impl Covered for Store {
+    fn is_read(&self, op: &StoreOp) -> bool {
+        op.is_read()
+    }
+
+    fn has_result(&self, op: &StoreOp, _ret: &StoreRet) -> bool {
+        op.has_result()
+    }
+}
+
+impl<M: Covered> Coverage<M> {
+    /// Says why a history that is in memory checks nothing, if that is so.
+    pub(crate) fn of(model: &M, history: &History<M::Op, M::Ret>, demand: Demand) -> Option<String> {
+        let mut coverage = Coverage::new(demand);
+        for operation in &history.operations {
+            coverage.invoke(model, &operation.op, (operation.invoked.event, operation.invoked.line));
+            if let Some((ret, returned)) = operation.ret().zip(operation.returned()) {
+                coverage.ok(model, &operation.op, ret, (returned.event, returned.line));
+            }
+        }
+        for failed in &history.failed {
+            coverage.invoke(model, &failed.op, (failed.invoked.event, failed.invoked.line));
+        }
+        coverage.unchecked(model, history.failed.len())
+    }
+
     pub(crate) fn new(demand: Demand) -> Self {
         Coverage {
             demand,
@@ -80,7 +115,7 @@ impl<M: Wire> Coverage<M> {
         }
         self.invoked += 1;
         let key = self.keys.entry(model.key(op)).or_default();
-        if is_read(model, op) {
+        if model.is_read(op) {
             key.last_attempted_read = key.last_attempted_read.max(Some(at));
         } else {
             key.first_write = Some(key.first_write.map_or(at, |first| first.min(at)));
@@ -93,11 +128,11 @@ impl<M: Wire> Coverage<M> {
         }
         self.succeeded += 1;
         let key = self.keys.entry(model.key(op)).or_default();
-        let is_read = is_read(model, op);
+        let is_read = model.is_read(op);
         if is_read {
             key.last_read = key.last_read.max(Some(at));
         }
-        if is_read || has_result(model, ret) {
+        if is_read || model.has_result(op, ret) {
             key.last_result = key.last_result.max(Some(at));
         }
         self.has_effect = self.has_effect || !is_read || model.step(&model.init(), op, Some(ret)).is_none();

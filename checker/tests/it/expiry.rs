@@ -3,6 +3,7 @@
 use eraft_checker::{Format, Options, Verdict, read_history};
 use serde_json::{Value as Json, json};
 
+use crate::calls::merged;
 use crate::common::{Rng, histories};
 use crate::header::report_in_every_mode;
 
@@ -72,6 +73,61 @@ fn expiry_explains_only_the_loss_of_an_expiring_value() {
         let mut small = Vec::new();
         history.minimize(&Options::default()).unwrap().write(&mut small).unwrap();
         assert_eq!(report_in_every_mode(str::from_utf8(&small).unwrap()).verdict, Verdict::Violation);
+    }
+}
+
+#[test]
+fn evidence_leaves_out_the_values_that_were_replaced() {
+    let steps = "put-expiring s, get s, get -, ".repeat(8) + "put kept, get -";
+    let history = read_history(consecutive(&steps).as_bytes(), Format::Auto, None).unwrap();
+    let core: Vec<_> = history.check(&Options::default()).core.into_iter().map(|it| it.operation).collect();
+    assert_eq!(core, [r#"get "k" -> missing"#, r#"put "k" "kept" -> ok"#]);
+}
+
+#[test]
+fn recording_without_deadlines_is_undecided_if_they_would_matter() {
+    let recorded = |steps| consecutive(steps).replacen('}', r#","initial_from_reads":true}"#, 1);
+    // The clients completed an acknowledged write with the application's idempotency key in this way.
+    let keyed = |steps| recorded(steps).replace(r#""process":1,"type":"ok""#, r#""process":1,"type":"info""#);
+    for (text, verdict) in [
+        (recorded("get -, put-expiring a, get a, put b, get b"), Verdict::Linearizable),
+        (recorded("get -, put-expiring a, get -"), Verdict::Undecided),
+        (recorded("get -, cas-expiring a -, cas-expiring b -"), Verdict::Undecided),
+        (recorded("get -, put-expiring a, get -, put b, get -"), Verdict::Violation),
+        (keyed("get -, put a, get a"), Verdict::Linearizable),
+        (keyed("get -, put a, get -"), Verdict::Undecided),
+        (
+            keyed("get -, put a, get -").replace(r#""info""#, r#""info","error":"timeout""#),
+            Verdict::Linearizable,
+        ),
+    ] {
+        let report = read_history(text.as_bytes(), Format::Auto, None).unwrap().check(&Options::default());
+        assert_eq!(report.verdict, verdict, "{text}");
+        assert_eq!(report.explanation().contains("record again"), verdict == Verdict::Undecided);
+    }
+}
+
+#[test]
+fn any_read_within_the_clock_error_may_be_the_first() {
+    let log = |events: &[(u64, &str, Json)]| {
+        let header = HEADER.replace("expiry", "initial_from_reads");
+        events.iter().fold(header, |text, (milliseconds, kind, fields)| {
+            let mut fields = fields.clone();
+            fields["time"] = (milliseconds * 1_000_000).into();
+            text + &line(1, kind, &fields)
+        })
+    };
+    let get = |time, value| {
+        [(time, "invoke", json!({"f": "get"})), (time + 1, "ok", json!({"value": present(value)}))]
+    };
+    let put = [(1_002, "invoke", request("put", "on", "-")), (1_003, "ok", json!({}))];
+    let writer = log(&[get(1_000, "-"), put, get(1_600, "on")].concat());
+    for (time, value, verdict) in [
+        (905, "on", Verdict::Linearizable),
+        (500, "on", Verdict::Violation),
+        (905, "off", Verdict::Violation),
+    ] {
+        assert_eq!(merged(&[writer.clone(), log(&get(time, value))], 250).verdict, verdict, "{time} {value}");
     }
 }
 
@@ -237,18 +293,10 @@ fn first_read_verdicts_agree_with_brute_force() {
         let is_valid = [None, Some("a"), Some("b"), Some("ab")].iter().any(|initial| {
             has_order(&initial.map(|value| (value.to_owned(), expires)), &calls.iter().collect::<Vec<_>>())
         });
-        let is_accepted = match report_in_every_mode(&text).verdict {
-            Verdict::Undecided => panic!("undecided: {text}"),
-            verdict => verdict == Verdict::Linearizable,
-        };
-        // The documented tolerance: "missing" overtakes two different expiring values, which both arrive after a write.
-        let mut first: Vec<_> = calls[..3].iter().filter_map(|call| call.completion.as_ref()).collect();
-        first.sort_by_key(|(time, _)| *time);
-        let is_written_by = |time| calls.iter().any(|call| call.request["f"] != "get" && call.invoked < time);
-        let is_tolerated = matches!(first[..], [(_, missing), (time, one), (_, other)]
-            if expires && missing["value"].is_null() && is_written_by(*time)
-                && one["value"].is_string() && other["value"].is_string() && one != other);
-        assert!(is_accepted == is_valid || is_accepted && is_tolerated, "valid: {is_valid}\n{text}");
+        // A value that the history writes has no deadline, so its expiry is undecided.
+        let verdict = report_in_every_mode(&text).verdict;
+        assert_eq!(verdict != Verdict::Violation, is_valid, "{text}");
+        assert!(verdict != Verdict::Undecided || text.contains("put-expiring"), "{text}");
         counts[usize::from(is_valid)] += 1;
     }
     assert!(counts.iter().all(|count| *count > 100), "{counts:?}");

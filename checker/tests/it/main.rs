@@ -9,6 +9,8 @@ mod common;
 #[path = "../common/missing.rs"]
 mod missing;
 
+mod calls;
+mod calls_random;
 mod cli;
 mod controllers;
 mod crosscheck;

@@ -115,6 +115,7 @@ impl Merged {
         let mut report = widened.check(&share(2));
         if report.verdict != Verdict::Violation {
             each!(widened, model, history => process_order::check(model, history, &share(1), &mut report));
+            widened.weigh_doubts(&mut report, &share(1));
         }
         Some(report)
     }

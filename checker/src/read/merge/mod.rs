@@ -10,7 +10,7 @@ mod order;
 mod positions;
 mod survey;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::BufRead;
 use std::time::Duration;
 
@@ -212,17 +212,14 @@ impl Merge {
         if is_bank && self.clock_error > 0 && self.header.is_none() && self.source.initial.is_none() {
             return Err(self.error(0, Malformed::new(1, 1, UNKNOWN_BALANCES)));
         }
-        // The put that stands for an initial value is invoked and completed on one line. It precedes all other operations on its
-        // key whatever the clocks say, so its completion must not be delayed.
-        let mut invocation_lines = BTreeSet::new();
-        if self.header.as_ref().is_some_and(|header| header.subject.initial_from_reads) {
-            recording.each_position(&mut |position, is_completion| {
-                invocation_lines.extend((!is_completion).then_some(position.line));
-            });
+        if let Recording::Operations(any, _) = &mut recording
+            && let AnyHistory::Store(model, history) = &mut **any
+        {
+            (*model, *history) =
+                model.with_clock_error(u64::try_from(self.clock_error / NANOSECOND).unwrap_or(u64::MAX));
         }
         let mut events = Vec::new();
         recording.each_position(&mut |position, is_completion| {
-            let is_completion = is_completion && !invocation_lines.contains(&position.line);
             if events.len() <= position.event {
                 events.resize(position.event + 1, None);
             }

@@ -10,6 +10,7 @@ macro_rules! any_model {
         match $any {
             AnyHistory::Kv(_, $history) => $body,
             AnyHistory::ExpiringKv(_, $history) => $body,
+            AnyHistory::Store(_, $history) => $body,
             AnyHistory::Register(_, $history) => $body,
             AnyHistory::Counter(_, $history) => $body,
             AnyHistory::List(_, $history) => $body,

@@ -1,7 +1,6 @@
 //! Surveys a history that is in memory.
 
-use crate::history::{History, Optional};
-use crate::models::event::Wire;
+use crate::history::Optional;
 use crate::read::AnyHistory;
 use crate::read::transactions::Recording;
 use crate::survey::{Coverage, Demand, NANOSECOND, Survey, Time};
@@ -39,23 +38,9 @@ pub fn uses_order(recording: &Recording, models: &[Consistency]) -> bool {
 pub(super) fn unchecked(any: &AnyHistory) -> Option<String> {
     let demand = match any {
         AnyHistory::WholeSet(..) | AnyHistory::KeyedWholeSet(..) => Demand::ReadOfEachKey,
-        AnyHistory::Kv(model, _) if model.initial_from_reads => Demand::ResultAfterWrite,
+        AnyHistory::Store(model, history) => return Coverage::of(model, history, Demand::ResultAfterWrite),
         AnyHistory::ExpiringKv(..) => Demand::ResultAfterWrite,
         _ => Demand::AnyResult,
     };
-    each!(any, model, history => unchecked_by(model, history, demand))
-}
-
-fn unchecked_by<M: Wire>(model: &M, history: &History<M::Op, M::Ret>, demand: Demand) -> Option<String> {
-    let mut coverage = Coverage::new(demand);
-    for operation in &history.operations {
-        coverage.invoke(model, &operation.op, (operation.invoked.event, operation.invoked.line));
-        if let Some((ret, returned)) = operation.ret().zip(operation.returned()) {
-            coverage.ok(model, &operation.op, ret, (returned.event, returned.line));
-        }
-    }
-    for failed in &history.failed {
-        coverage.invoke(model, &failed.op, (failed.invoked.event, failed.invoked.line));
-    }
-    coverage.unchecked(model, history.failed.len())
+    each!(any, model, history => Coverage::of(model, history, demand))
 }
