@@ -103,7 +103,7 @@ func WithRetryTime(limit time.Duration) Option {
 // WithHistory appends the client's operations to the file at path, for eraft-check.
 func WithHistory(path string) Option {
 	return func(c *Client) error {
-		history, err := OpenHistory(path, "kv", Fields{"initial_from_reads": true, "expiry": true})
+		history, err := OpenHistory(path, "kv", Fields{"calls": true})
 		c.recorder = &recorder{history: history}
 		return err
 	}

@@ -245,6 +245,20 @@ func TestRecorderShowsWrongResultsButAcceptsRepeatedWrites(t *testing.T) {
 	}
 	other, one, two, hour := must(eraft.New(node)), []byte("1"), []byte("2"), eraft.WithTTL(time.Hour)
 	for name, misbehave := range map[string]func(*eraft.Client, string) error{
+		"two-holders": func(db *eraft.Client, key string) error {
+			must(db.Delete(ctx, key))
+			defer must(db.Lock(ctx, key, nil, time.Hour)).Release()
+			must(other.Delete(ctx, key))
+			must(db.Lock(ctx, key, nil, time.Hour)).Release()
+			return nil
+		},
+		"early-expiry": func(db *eraft.Client, key string) error {
+			return errors.Join(db.Put(ctx, key, two, hour), only(db.Update(ctx, key, appendZ)), only(other.Delete(ctx, key)))
+		},
+		"early-end-of-lease": func(db *eraft.Client, key string) error {
+			id := must(other.Lease(ctx, time.Hour)).ID
+			return errors.Join(db.Renew(ctx, id), db.Put(ctx, key, two, eraft.WithLease(id)), only(other.Delete(ctx, key)))
+		},
 		"lost-put": func(db *eraft.Client, key string) error {
 			return errors.Join(db.Put(ctx, key, two, eraft.WithIdempotencyKey(key)), other.Put(ctx, key, one))
 		},
@@ -294,24 +308,39 @@ func TestRecorderAcceptsALateFirstReadOfAnExpiredKey(t *testing.T) {
 
 func TestRecorderAcceptsAnExpiryAtAnyPoint(t *testing.T) {
 	db, prefix := setUp(t)
-	other := must(eraft.New(node))
+	other, brief := must(eraft.New(node)), eraft.WithTTL(200*time.Millisecond)
 	for point := range 5 {
 		key := prefix + "/" + strings.Repeat("x", point)
-		equal(t, other.Put(ctx, key, []byte("a"), eraft.WithTTL(time.Hour)), nil)
+		equal(t, other.Put(ctx, key, []byte("a"), brief), nil)
 		for position, step := range []func() error{
 			func() error { return only(db.Get(ctx, key)) },
 			func() error { return db.Append(ctx, key, []byte("b")) },
 			func() error { return only(db.Update(ctx, key, appendZ)) },
 			func() error { return only(db.CompareAndSet(ctx, key, nil, []byte("c"))) },
-			func() error { return db.Put(ctx, key, []byte("d"), eraft.WithTTL(time.Hour)) },
+			func() error { return db.Put(ctx, key, []byte("d"), brief) },
 		} {
 			equal(t, step(), nil)
 			if position == point {
-				// The history cannot tell this from an expiry.
-				must(other.Delete(ctx, key))
+				time.Sleep(400 * time.Millisecond)
 			}
 		}
 		must(db.Get(ctx, key))
+	}
+}
+
+func TestRecorderAcceptsTransactionsAndTheirRepetitions(t *testing.T) {
+	db, key := setUp(t)
+	other, old := key+"/\xff", []byte("old")
+	for _, writer := range []*eraft.Client{must(eraft.New(node)), db} {
+		equal(t, writer.Put(ctx, other, old, eraft.WithIdempotencyKey(key+"/put")), nil)
+	}
+	steps := []eraft.Op{eraft.Put(key, nil), eraft.Get(key), eraft.Delete(key), eraft.Append(key, old), eraft.Get(key)}
+	for range 2 {
+		// The repetition gets the first result, although its comparison would now hold.
+		txn := eraft.Txn{If: []eraft.Compare{eraft.Exists(key, true)}, Then: steps}
+		equal(t, must(db.Transact(ctx, txn, eraft.WithIdempotencyKey(key))).Succeeded, false)
+		txn.If = []eraft.Compare{eraft.HasVersion(other, must(db.GetItem(ctx, other)).Version), eraft.HasValue(other, old)}
+		equal(t, must(db.Transact(ctx, txn)).Succeeded, true)
 	}
 }
 

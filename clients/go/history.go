@@ -19,7 +19,7 @@ import (
 
 const (
 	// A process that holds the file's lock for this long is probably paused, so the others append without the lock.
-	lockTime = 500 * time.Millisecond
+	lockTime = 50 * time.Millisecond
 	// An incomplete line that does not grow for this long is not being written.
 	tornTime = 50 * time.Millisecond
 )
@@ -186,14 +186,21 @@ func line(parts ...Fields) ([]byte, error) {
 		maps.Copy(all, part)
 	}
 	for name, value := range all {
-		switch data, isBytes := value.([]byte); {
-		case !isBytes || data == nil:
-		case utf8.Valid(data):
-			all[name] = string(data)
-		default:
-			all[name] = Fields{"hex": hex.EncodeToString(data)}
+		if data, isBytes := value.([]byte); isBytes {
+			all[name] = text(data)
 		}
 	}
-	text, err := json.Marshal(all)
-	return append(text, '\n'), err
+	encoded, err := json.Marshal(all)
+	return append(encoded, '\n'), err
+}
+
+// text returns a key or a value as it is recorded.
+func text(data []byte) any {
+	switch {
+	case data == nil:
+		return nil
+	case utf8.Valid(data):
+		return string(data)
+	}
+	return Fields{"hex": hex.EncodeToString(data)}
 }

@@ -23,7 +23,7 @@ import (
 // 2 minutes, after which a node closes the idle connection. One more minute is for the write's execution.
 const repeatTime = 7 * time.Minute
 
-// Up to this size, a put with the caller's idempotency key is sent as a transaction, whose version tells a recorder whether the write
+// Up to this size, a put with the caller's idempotency key is sent as a transaction, whose version tells the checker whether the write
 // is new. The request must be the same without a recorder, because any process may repeat it.
 const versionedPutBytes = 64 << 10
 
@@ -35,7 +35,7 @@ type WriteOption func(*writeSettings)
 type writeSettings struct {
 	idempotencyKey, lease *string
 	ttl                   *time.Duration
-	// With keepsTTL, the server keeps the key's deadline, and ttl only tells the recorder that the value expires.
+	// With keepsTTL, the server keeps the key's deadline.
 	keepsTTL bool
 }
 
@@ -136,15 +136,13 @@ func (c *Client) prepare(ctx context.Context, r request, txn Txn, settings write
 		return nil, err
 	}
 	isWrite := slices.ContainsFunc(slices.Concat(txn.Then, txn.Else), func(op Op) bool { return op.kind != "get" })
-	key := randomKey()
-	var recorded *call
-	var err error
+	var key string
 	if isWrite && settings.idempotencyKey != nil {
 		key = *settings.idempotencyKey
-		recorded, err = c.recordRepeatable(ctx, key, r, txn)
-	} else {
-		recorded, err = c.record(ctx, txn)
+	} else if isWrite {
+		key = randomKey()
 	}
+	recorded, err := c.record(ctx, txn, key, settings.idempotencyKey == nil)
 	if err != nil {
 		return nil, err
 	}
@@ -173,7 +171,7 @@ func (c *Client) prepare(ctx context.Context, r request, txn Txn, settings write
 			recorded.end(result)
 			return result, nil
 		case !isWrite || errors.As(err, &rejection) && !isRepetition:
-			recorded.endFailed(err)
+			recorded.fail(err)
 			return Result{}, err
 		case isFinal(err, ""):
 			// The rejection says nothing about the earlier attempts, and further ones would get it too.
@@ -200,12 +198,12 @@ func (s writeSettings) apply(r *request, txn *Txn) error {
 	if (s.ttl != nil || s.lease != nil) && r.method != "PUT" {
 		return invalid("only Put, CompareAndSet and Update accept a TTL or a lease; in a transaction, use Op.WithTTL or Op.WithLease")
 	}
+	if s.keepsTTL {
+		r.addParameter("keep_ttl", "true")
+		txn.Then[0].keepsTTL = true
+	}
 	if s.ttl != nil {
-		if s.keepsTTL {
-			r.addParameter("keep_ttl", "true")
-		} else {
-			r.addParameter("ttl", milliseconds(*s.ttl))
-		}
+		r.addParameter("ttl", milliseconds(*s.ttl))
 		txn.Then[0] = txn.Then[0].WithTTL(*s.ttl)
 	}
 	if s.lease != nil {

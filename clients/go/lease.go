@@ -31,31 +31,53 @@ func (c *Client) Lease(ctx context.Context, ttl time.Duration) (*Lease, error) {
 
 // Renew renews any lease once. The error has the code "lease_not_found" if the lease has ended.
 func (c *Client) Renew(ctx context.Context, id string) error {
-	_, err := c.send(ctx, renewalOf(id))
+	_, err := c.renew(id, func(r request) (reply, error) { return c.send(ctx, r) })
 	return err
 }
 
-func renewalOf(id string) request {
-	return request{method: "POST", path: keyPath("leases", id) + "/renew"}
+func (c *Client) renew(id string, send func(request) (reply, error)) (reply, error) {
+	answer, _, err := c.promise(Fields{"f": "renew", "lease": id}, func() (reply, error) {
+		return send(request{method: "POST", path: keyPath("leases", id) + "/renew"})
+	})
+	return answer, err
+}
+
+// promise records a grant or a renewal, and returns its reply and the ID of the lease.
+func (c *Client) promise(recorded Fields, send func() (reply, error)) (answer reply, id string, err error) {
+	var promised struct {
+		Lease string
+		TTLMs int64 `json:"ttl_ms"`
+	}
+	err = c.recordLease(recorded, func() (_ Fields, err error) {
+		if answer, err = send(); err == nil {
+			err = answer.decode(&promised)
+		}
+		return Fields{"lease": promised.Lease, "ttl_ms": promised.TTLMs}, err
+	})
+	return answer, promised.Lease, err
 }
 
 // Revoke ends any lease and deletes its keys.
 func (c *Client) Revoke(ctx context.Context, id string) error {
-	_, err := c.send(ctx, request{method: "DELETE", path: keyPath("leases", id)})
-	return err
+	return c.revoke(ctx, c.cluster.current.Load(), id)
+}
+
+func (c *Client) revoke(ctx context.Context, turn *node, id string) error {
+	return c.recordLease(Fields{"f": "revoke", "lease": id}, func() (Fields, error) {
+		_, err := c.sendFrom(ctx, &turn, request{method: "DELETE", path: keyPath("leases", id)})
+		return nil, err
+	})
 }
 
 func (c *Client) grant(ctx context.Context, ttl time.Duration, query url.Values) (*Lease, error) {
 	query.Set("ttl", milliseconds(ttl))
-	answer, err := c.send(ctx, request{method: "POST", path: "/v1/leases?" + query.Encode()})
-	var granted struct{ Lease string }
-	if err == nil {
-		err = answer.decode(&granted)
-	}
+	answer, id, err := c.promise(Fields{"f": "grant"}, func() (reply, error) {
+		return c.send(ctx, request{method: "POST", path: "/v1/leases?" + query.Encode()})
+	})
 	if err != nil {
 		return nil, err
 	}
-	l := &Lease{ID: granted.Lease, client: c, ttl: ttl.Truncate(time.Millisecond)}
+	l := &Lease{ID: id, client: c, ttl: ttl.Truncate(time.Millisecond)}
 	l.ctx, l.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	l.turn.Store(c.cluster.current.Load())
 	l.renewedAt.Store(&answer.sent)
@@ -81,8 +103,7 @@ func (l *Lease) release(timeout time.Duration) {
 	l.cancel(nil)
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	turn := l.turn.Load()
-	_, _ = l.client.sendFrom(ctx, &turn, request{method: "DELETE", path: keyPath("leases", l.ID)})
+	_ = l.client.revoke(ctx, l.turn.Load(), l.ID)
 }
 
 // timeLeft returns the time for which the lease is still trusted. A tenth of the time to live is a margin for clock drift.
@@ -131,7 +152,7 @@ func (l *Lease) keep() {
 }
 
 func (l *Lease) renew(turn *node, renewed chan<- renewal) {
-	answer, err := l.client.attempt(l.ctx, turn, attemptTimeMax, renewalOf(l.ID))
+	answer, err := l.client.renew(l.ID, func(r request) (reply, error) { return l.client.attempt(l.ctx, turn, attemptTimeMax, r) })
 	if hasCode(err, "lease_not_found") {
 		l.cancel(ErrLost)
 	}

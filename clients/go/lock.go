@@ -43,24 +43,26 @@ func (c *Client) Lock(ctx context.Context, key string, value []byte, ttl time.Du
 	}
 }
 
-func (c *Client) acquire(ctx context.Context, key string, value []byte, lease *Lease) (uint64, error) {
-	creation := Txn{If: []Compare{HasValue(key, nil)}, Then: []Op{Put(key, value).WithLease(lease.ID)}}
-	// The request has no idempotency key, so it creates the key again if that was deleted after the unanswered attempt.
-	recordRepetition := func() error {
-		repetition, err := c.record(ctx, creation)
-		repetition.endUnknown()
-		return err
-	}
-	// The cluster also hands the lock over between two polls, so one operation spans them all.
-	recorded, err := c.record(ctx, creation)
-	if err != nil {
+func (c *Client) acquire(ctx context.Context, key string, value []byte, lease *Lease) (token uint64, err error) {
+	if err = c.readFirst(ctx, key); err != nil {
 		return 0, err
 	}
-	defer recorded.endUnknown()
+	// The cluster also hands the lock over between two polls, so one recorded call spans them all.
+	err = c.recordLease(Fields{"f": "lock", "key": []byte(key), "value": present(value), "lease": lease.ID}, func() (_ Fields, err error) {
+		token, err = c.awaitToken(ctx, key, value, lease)
+		return Fields{"token": token}, err
+	})
+	if err == nil && lease.Context().Err() != nil {
+		return 0, ErrLost
+	}
+	return token, err
+}
+
+func (c *Client) awaitToken(ctx context.Context, key string, value []byte, lease *Lease) (uint64, error) {
 	// The first request does not wait, so that a hung node is left as early as by any other call.
 	for turn, wait := c.cluster.current.Load(), time.Duration(0); ; wait = c.pollTime() {
 		query := url.Values{"lease": {lease.ID}, "wait": {milliseconds(wait)}}
-		r := request{method: "POST", path: keyPath("locks", key) + "?" + query.Encode(), body: value, wait: wait, beforeRepetition: recordRepetition}
+		r := request{method: "POST", path: keyPath("locks", key) + "?" + query.Encode(), body: value, wait: wait}
 		answer, err := c.sendFrom(ctx, &turn, r)
 		var state struct{ Token uint64 }
 		if err == nil {
@@ -69,11 +71,10 @@ func (c *Client) acquire(ctx context.Context, key string, value []byte, lease *L
 		switch {
 		case err != nil:
 			return 0, err
+		case state.Token != 0:
+			return state.Token, nil
 		case lease.Context().Err() != nil:
 			return 0, ErrLost
-		case state.Token != 0:
-			recorded.end(Result{true, []*Item{nil}})
-			return state.Token, nil
 		case wait > 0:
 			turn = c.cluster.afterPoll(turn)
 		}

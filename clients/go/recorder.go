@@ -2,193 +2,164 @@ package eraft
 
 import (
 	"context"
-	"crypto/sha256"
-	"fmt"
+	"errors"
+	"maps"
+	"reflect"
 	"slices"
 	"sync"
-	"time"
 )
 
-// recorder records a client's calls in the kv model, with one operation for each key that a call reads or writes.
+// recorder records a client's requests and replies as they are. The checker works out what they promise.
 type recorder struct {
 	history *History
-	// known has the keys whose initial value is recorded.
+	// known has the keys whose first read is recorded.
 	known sync.Map
-	// acknowledged has the start time of each acknowledged write with an idempotency key of the caller.
-	acknowledged sync.Map
 }
 
-// call holds the pending operations of one call. They stay pending while its outcome is unknown, because it may be repeated.
-// A nil call records nothing.
+// call is a recorded request. It stays pending while its outcome is unknown, because it may be repeated. A nil call records nothing.
 type call struct {
-	recorder *recorder
-	// isNew is false if the result may be that of an earlier call.
-	isNew   func(Result) bool
-	mutex   sync.Mutex
-	pending map[int64]func(Result) Fields
+	history *History
+	process int64
+	// Each retry of a call gets its result, but only the first completes it.
+	once sync.Once
 }
 
-var notExecuted = Fields{"type": "fail", "error": "the transaction took its other branch"}
-
-func (c *Client) record(ctx context.Context, txn Txn) (*call, error) {
+func (c *Client) invoke(request Fields) (*call, error) {
 	if c.recorder == nil {
 		return nil, nil
 	}
-	ops := slices.Concat(txn.Then, txn.Else)
-	for _, op := range ops {
-		if err := c.recordInitialValue(ctx, op.key); err != nil {
-			return nil, err
-		}
-	}
-	recorded := &call{recorder: c.recorder, pending: map[int64]func(Result) Fields{}}
-	for position, op := range ops {
-		succeeded := position < len(txn.Then)
-		if !succeeded {
-			position -= len(txn.Then)
-		}
-		if err := recorded.invoke(op, succeeded, position, txn); err != nil {
-			recorded.endFailed(err)
-			return nil, err
-		}
-	}
-	return recorded, nil
-}
-
-// recordRepeatable begins a write with the caller's idempotency key. The write may have taken effect before this call, in any process.
-func (c *Client) recordRepeatable(ctx context.Context, key string, r request, txn Txn) (*call, error) {
-	if c.recorder == nil {
-		return nil, nil
-	}
-	began, identity := time.Now().Round(0), sha256.Sum256(fmt.Appendf(nil, "%q %s %s %s", key, r.method, r.path, r.body))
-	if earlier, isKnown := c.recorder.acknowledged.Load(identity); isKnown && began.Sub(earlier.(time.Time)) < repeatTime {
-		// The one execution is already recorded.
-		return nil, nil
-	}
-	recorded, err := c.record(ctx, txn)
+	process, err := c.recorder.history.invoke(request)
 	if err != nil {
 		return nil, err
 	}
-	var before *Item
-	if len(txn.If) == 0 && len(txn.Then) == 1 && txn.Then[0].kind == "put" {
-		answer, err := c.send(ctx, readItem(txn.Then[0].key))
-		if err != nil {
-			recorded.endFailed(err)
-			return nil, err
-		}
-		before = answer.item(txn.Then[0].key)
-	}
-	recorded.isNew = func(result Result) bool {
-		c.recorder.acknowledged.Store(identity, began)
-		if before == nil || len(result.Items) == 0 || result.Items[0] == nil {
-			return false
-		}
-		// A put with a later version took effect during this call. Two calls may both record it, which changes no value.
-		return result.Items[0].Version > before.Version
-	}
-	return recorded, nil
+	return &call{history: c.recorder.history, process: process}, nil
 }
 
-func (c *Client) recordInitialValue(ctx context.Context, key string) error {
+// record begins a transaction. idempotencyKey is empty for a read, and isFresh is false if the caller has chosen it.
+func (c *Client) record(ctx context.Context, txn Txn, idempotencyKey string, isFresh bool) (*call, error) {
+	if c.recorder == nil {
+		return nil, nil
+	}
+	if put := slices.IndexFunc(txn.Then, func(op Op) bool { return op.kind == "put" }); put >= 0 && !isFresh {
+		// A put with a higher version than this read's cannot be a repetition from before the recording.
+		c.recorder.known.Delete(txn.Then[put].key)
+	}
+	var keys []string
+	for _, compare := range txn.If {
+		keys = append(keys, compare.key)
+	}
+	for _, op := range slices.Concat(txn.Then, txn.Else) {
+		keys = append(keys, op.key)
+	}
+	for _, key := range keys {
+		if err := c.readFirst(ctx, key); err != nil {
+			return nil, err
+		}
+	}
+	request := txn.recorded()
+	if idempotencyKey != "" {
+		request["idempotency_key"], request["fresh"] = idempotencyKey, isFresh
+	}
+	return c.invoke(request)
+}
+
+// readFirst records the state of a key that this client has not used before.
+func (c *Client) readFirst(ctx context.Context, key string) error {
+	if c.recorder == nil {
+		return nil
+	}
 	if _, isKnown := c.recorder.known.Load(key); isKnown {
 		return nil
 	}
-	history := c.recorder.history
-	process, err := history.invoke(Fields{"f": "get", "key": []byte(key)})
+	recorded, err := c.invoke(Txn{Then: []Op{Get(key)}}.recorded())
 	if err != nil {
 		return err
 	}
 	answer, err := c.send(ctx, readItem(key))
 	if err != nil {
-		history.complete(process, Fields{"type": "fail", "error": err.Error()})
+		recorded.fail(err)
 		return err
 	}
-	item, f := answer.item(key), "get"
-	if item != nil && (item.Lease != "" || item.TTL != 0) {
-		f = "get-expiring"
-	}
-	history.complete(process, valueRead(item), Fields{"f": f})
+	recorded.end(Result{true, []*Item{answer.item(key)}})
 	c.recorder.known.Store(key, true)
 	return nil
 }
 
-func (c *call) invoke(op Op, succeeded bool, position int, txn Txn) error {
-	swap, f := swapCondition(txn), op.kind
-	if swap != nil {
-		f = "cas"
-	}
-	if op.kind == "put" && (op.lease != "" || op.ttl != 0) {
-		f += "-expiring"
-	}
-	fields := Fields{"f": f, "key": []byte(op.key)}
-	if op.value != nil {
-		fields["value"] = op.value
-	}
-	process, err := c.recorder.history.invoke(fields, swap)
+// recordLease records a call that concerns a lease, with the result that run returns. These requests have no idempotency key, so
+// a rejection may follow an attempt that took effect.
+func (c *Client) recordLease(request Fields, run func() (Fields, error)) error {
+	recorded, err := c.invoke(request)
 	if err != nil {
 		return err
 	}
-	c.pending[process] = func(result Result) Fields {
-		switch {
-		case swap != nil && (result.Succeeded || len(txn.If) == 1):
-			return Fields{"type": "ok", "swapped": result.Succeeded}
-		case result.Succeeded != succeeded:
-			return notExecuted
-		case op.kind == "get":
-			return valueRead(result.Items[position])
-		case op.kind == "delete":
-			return Fields{"type": "ok", "deleted": result.Items[position] != nil}
-		}
-		return Fields{"type": "ok"}
+	result, err := run()
+	switch {
+	case err == nil:
+		recorded.complete(Fields{"type": "ok"}, result)
+	case hasCode(err, "lease_not_found"):
+		recorded.fail(err)
+	default:
+		recorded.complete(Fields{"type": "info", "error": err.Error()})
 	}
-	return nil
+	return err
+}
+
+func (txn Txn) recorded() Fields {
+	parts := map[string][]Fields{}
+	for _, compare := range txn.If {
+		field, operand := compare.field, compare.operand
+		if value, isValue := operand.([]byte); isValue {
+			field, operand = "value", text(value)
+		}
+		parts["compare"] = append(parts["compare"], Fields{"key": text([]byte(compare.key)), field: operand})
+	}
+	for name, branch := range map[string][]Op{"then": txn.Then, "else": txn.Else} {
+		for _, op := range branch {
+			fields := Fields{"op": op.kind, "key": text([]byte(op.key)), "value": text(op.value)}
+			fields["lease"], fields["ttl_ms"], fields["keep_ttl"] = op.lease, op.ttl.Milliseconds(), op.keepsTTL
+			parts[name] = append(parts[name], withoutUnset(fields))
+		}
+	}
+	request := Fields{"f": "transact"}
+	for name, part := range parts {
+		request[name] = part
+	}
+	return request
 }
 
 func (c *call) end(result Result) {
-	if c != nil && c.isNew != nil && !c.isNew(result) {
-		c.endUnknown()
-	}
-	c.completeAll(func(completion func(Result) Fields) Fields { return completion(result) })
-}
-
-func (c *call) endFailed(err error) {
-	c.completeAll(func(func(Result) Fields) Fields { return Fields{"type": "fail", "error": err.Error()} })
-}
-
-func (c *call) endUnknown() {
-	c.completeAll(func(func(Result) Fields) Fields { return Fields{"type": "info"} })
-}
-
-func (c *call) completeAll(fields func(completion func(Result) Fields) Fields) {
 	if c == nil {
 		return
 	}
-	c.mutex.Lock()
-	defer c.mutex.Unlock()
-	for process, completion := range c.pending {
-		c.recorder.history.complete(process, fields(completion))
-	}
-	clear(c.pending)
-}
-
-func valueRead(item *Item) Fields {
-	if item == nil {
-		return Fields{"type": "ok", "value": nil}
-	}
-	return Fields{"type": "ok", "value": item.Value}
-}
-
-// swapCondition returns the expected value of a cas, if the transaction is one.
-func swapCondition(txn Txn) Fields {
-	if len(txn.If) == 0 || len(txn.Then) != 1 || len(txn.Else) != 0 || txn.Then[0].kind != "put" || txn.Then[0].key != txn.If[0].key {
-		return nil
-	}
-	switch operand := txn.If[0].operand.(type) {
-	case []byte:
-		return Fields{"expected": operand}
-	case bool:
-		if !operand {
-			return Fields{"expected": nil}
+	results := make([]Fields, len(result.Items))
+	for position, item := range result.Items {
+		if item != nil {
+			fields := Fields{"value": text(item.Value), "version": item.Version, "created": item.Created}
+			fields["lease"], fields["ttl_ms"] = item.Lease, item.TTL.Milliseconds()
+			results[position] = withoutUnset(fields)
 		}
 	}
-	return nil
+	c.complete(Fields{"type": "ok", "succeeded": result.Succeeded, "results": results})
+}
+
+func (c *call) fail(err error) {
+	fields := Fields{"type": "fail", "error": err.Error()}
+	if rejection := new(Error); errors.As(err, &rejection) {
+		fields["code"] = rejection.Code
+	}
+	c.complete(fields)
+}
+
+func (c *call) complete(fields ...Fields) {
+	if c != nil {
+		c.once.Do(func() { c.history.complete(c.process, fields...) })
+	}
+}
+
+// withoutUnset removes the fields that have their zero value. An empty key or value is not unset.
+func withoutUnset(fields Fields) Fields {
+	maps.DeleteFunc(fields, func(name string, it any) bool {
+		return it == nil || name != "key" && name != "value" && reflect.ValueOf(it).IsZero()
+	})
+	return fields
 }

@@ -38,8 +38,6 @@ type request struct {
 	header       http.Header
 	// wait is the time for which the server may hold the request.
 	wait time.Duration
-	// beforeRepetition runs before each attempt that follows one with an unknown outcome.
-	beforeRepetition func() error
 	// began is the time at which a write was created.
 	began *moment
 }
@@ -103,11 +101,6 @@ func (c *Client) sendFrom(ctx context.Context, turn **node, r request) (reply, e
 				return reply{}, errTooOld
 			}
 			break
-		}
-		if last != nil && last == unknown && r.beforeRepetition != nil {
-			if err := r.beforeRepetition(); err != nil {
-				return reply{}, err
-			}
 		}
 		to := *turn
 		answer, err := c.attempt(ctx, to, timeout, r)

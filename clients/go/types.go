@@ -56,6 +56,8 @@ type Op struct {
 	value     []byte
 	lease     string
 	ttl       time.Duration
+	// keepsTTL is only recorded. The request has it as a parameter.
+	keepsTTL bool
 	// invalid is the error of a setting, which the call returns.
 	invalid error
 }

@@ -134,7 +134,7 @@ func (u *update) prepare(ctx context.Context) error {
 		}
 		return u.prepare(ctx)
 	case isKept && !u.cannotKeepTTL:
-		settings.keepsTTL, settings.ttl = true, &old.TTL
+		settings.keepsTTL = true
 	default:
 		u.deadline = deadlines.of(old, sent, received)
 	}

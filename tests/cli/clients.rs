@@ -38,7 +38,7 @@ fn run_suite(suite: &mut Command) {
     // The suites record these against a store that they have made to misbehave.
     let files = fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().path());
     let wrong: Vec<_> = files.filter(|file| file.to_string_lossy().contains(".wrong-")).collect();
-    assert_eq!(wrong.len(), 8, "{wrong:?}");
+    assert_eq!(wrong.len(), 11, "{wrong:?}");
     for file in wrong {
         let report = check_jsonl(&fs::read(&file).unwrap()[..], None, &Options::default()).unwrap();
         assert_eq!(report.verdict, Verdict::Violation, "{file:?}: {report:#?}");

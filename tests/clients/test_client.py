@@ -231,7 +231,8 @@ class ClientTest(unittest.TestCase):
             db = Client(NODE, history=path)
             with self.assertRaises(TimeoutError), db.lock(self.key, ttl=600, timeout=0.3):
                 pass
-        self.assertEqual([json.loads(line)["type"] for line in path.read_text().splitlines()[1:]], ["invoke", "ok", "invoke", "info"])
+        events = [event.get("f", event["type"]) for event in map(json.loads, path.read_text().splitlines()[1:])]
+        self.assertEqual(events, ["grant", "ok", "transact", "ok", "lock", "info", "revoke", "ok"])
 
     def test_misspelled_operation_is_rejected_before_it_is_recorded(self):
         for branch in ("then", "otherwise"):
@@ -316,7 +317,22 @@ class ClientTest(unittest.TestCase):
             with db.lock(key):
                 pass
 
+        def lock_twice(db, key):
+            db.delete(key)
+            with db.lock(key, ttl=600):
+                other.delete(key)
+                with db.lock(key, ttl=600):
+                    pass
+
+        def lose_a_renewed_lease(db, key):
+            lease = other.grant(600)
+            db.renew(lease)
+            db.put(key, b"2", lease=lease)
+
         for name, write, misbehave in [
+            ("two-holders", lock_twice, other.get),
+            ("early-expiry", lambda db, key: (db.put(key, b"2", ttl=600), db.update(key, lambda _: b"3")), other.delete),
+            ("early-end-of-lease", lose_a_renewed_lease, other.delete),
             ("lost-put", lambda db, key: db.put(key, b"2", idempotency_key=key), lambda key: other.put(key, b"1")),
             ("doubled-append", lambda db, key: [db.append(key, b"2", idempotency_key=key) for _ in "12"], lambda key: other.append(key, b"2")),
             ("vanished-key", lambda db, key: (db.put(key, b"2", ttl=600), db.put(key, b"3")), other.delete),
@@ -339,7 +355,7 @@ class ClientTest(unittest.TestCase):
             self.db.get(self.key)
             return reply
 
-        lease, slow = self.db.grant(600, self.key), Scripted(NODE, history=os.environ["HISTORY"])
+        lease, slow = Client(NODE).grant(600, self.key), Scripted(NODE, history=os.environ["HISTORY"])
         Client(NODE).put(self.key, b"a", lease=lease)
         slow.script = [overtake]
         self.assertIsNone(slow.get(self.key))
@@ -351,17 +367,27 @@ class ClientTest(unittest.TestCase):
             lambda key: db.append(key, b"b"),
             lambda key: db.update(key, lambda old: (old or b"") + b"z"),
             lambda key: db.compare_and_set(key, None, b"c"),
-            lambda key: db.put(key, b"d", ttl=600),
+            lambda key: db.put(key, b"d", ttl=0.2),
         ]
         for point in steps:
             key = f"{self.key}/{steps.index(point)}"
-            other.put(key, b"a", ttl=600)
+            other.put(key, b"a", ttl=0.2)
             for step in steps:
                 step(key)
                 if step is point:
-                    # The history cannot tell this from an expiry.
-                    self.assertTrue(other.delete(key))
+                    time.sleep(0.4)
             db.get(key)
+
+    def test_recorder_accepts_transactions_and_their_repetitions(self):
+        db, other = self.db, self.key + "/other"
+        Client(NODE).put(other, b"old", idempotency_key=other)
+        db.put(other, b"old", idempotency_key=other)
+        steps = [Op("put", self.key, b"a"), Op("get", self.key), Op("delete", self.key), Op("append", self.key, b"b"), Op("get", self.key)]
+        for _ in "12":
+            # The repetition gets the first result, although its comparison would now hold.
+            self.assertFalse(db.transact([Compare(self.key, exists=True)], steps, idempotency_key=self.key).succeeded)
+            self.assertTrue(db.transact([Compare(other, version=db.get_item(other).version)], steps).succeeded)
+        self.assertRaises(NotExecuted, db.transact, [Compare(other, version=-1)], [Op("put", other, b"", ttl_ms=0.5)])
 
     def test_retry_that_is_rejected_permanently_cannot_be_repeated(self):
         db, lease = Scripted(NODE, 0), self.db.grant(600)

@@ -39,6 +39,7 @@ from ._types import (
     Item,
     Key,
     Op,
+    PutKeepingTtl,
     Result,
     Ttl,
     has_value,
@@ -67,7 +68,7 @@ TURN_SECONDS = 3
 CONFIRM_SECONDS = 10
 # A mirror outlasts an outage of this length even if the time for retries is shorter.
 STALE_SECONDS = 20
-# Up to this size, a put with the caller's idempotency key is sent as a transaction, whose version tells a recorder whether the write
+# Up to this size, a put with the caller's idempotency key is sent as a transaction, whose version tells the checker whether the write
 # is new. The request must be the same without a recorder, because any process may repeat it.
 VERSIONED_PUT_BYTES = 64 << 10
 
@@ -104,7 +105,7 @@ class Client:
         self._poll_seconds = POLL_SECONDS if len(addresses) == 1 else TURN_SECONDS
         self._deadlines = Deadlines()
         self._closes = 0
-        self._recorder = None if history is None else Recorder(history, self._read_for_history)
+        self._recorder = Recorder(history, self._read_for_history)
 
     @property
     def addresses(self) -> list[str]:
@@ -237,11 +238,11 @@ class Client:
 
     def renew(self, lease: str) -> None:
         """Raises `NotExecuted` with the code "lease_not_found" if the lease has ended."""
-        self._request("POST", key_path("leases", lease) + "/renew")
+        self._renew(lease, partial(self._request, "POST"))
 
     def revoke(self, lease: str) -> None:
         """Ends the lease and deletes its keys."""
-        self._request("DELETE", key_path("leases", lease))
+        self._revoke(lease, self._route())
 
     @contextmanager
     def lease(self, ttl: Ttl, key: Key | None = None) -> Iterator[Lease]:
@@ -353,8 +354,19 @@ class Client:
 
     def _grant(self, ttl: float, key: Key | None, route: Route, end: float = math.inf) -> str:
         query = urlencode({"ttl": ttl} if key is None else {"ttl": ttl, "key": to_bytes(key)})
-        reply = self._request("POST", f"/v1/leases?{query}", route=route, end=end, tries_all=end < math.inf)
-        return str(json.loads(reply.body)["lease"])
+        with self._recorder.lease_call("grant") as recorded:
+            recorded |= _promise(self._request("POST", f"/v1/leases?{query}", route=route, end=end, tries_all=end < math.inf))
+        return str(recorded["lease"])
+
+    def _renew(self, lease: str, post: Callable[[str], Reply]) -> None:
+        path = key_path("leases", lease) + "/renew"
+        with self._recorder.lease_call("renew", lease=lease) as recorded:
+            recorded |= _promise(post(path))
+
+    def _revoke(self, lease: str, route: Route, end: float = math.inf) -> None:
+        path = key_path("leases", lease)
+        with self._recorder.lease_call("revoke", lease=lease):
+            self._request("DELETE", path, route=route, end=end)
 
     @contextmanager
     def _kept_lease(self, ttl: Ttl, key: Key | None, end: float = math.inf, is_cancelled: IsCancelled | None = None) -> Iterator["Keeper"]:
@@ -370,38 +382,30 @@ class Client:
                     # A waiter that has given up keeps to its timeout.
                     expiry = min(expiry, now() + FIRST_ATTEMPT_SECONDS)
                 # A lease that cannot be revoked expires, so a failure must not hide the outcome of the block.
-                with suppress(NotExecuted, Unknown):
-                    self._request("DELETE", key_path("leases", lease.id), route=Route(keeper.node), end=expiry)
+                with suppress(NotExecuted, Unknown, OSError):
+                    self._revoke(lease.id, Route(keeper.node), expiry)
 
     def _acquire(self, key: Key, value: bytes, lease: Lease, end: float, is_cancelled: IsCancelled) -> int | None:
         """Returns the fencing token, or None if the time is up or the lease is lost."""
-        creation = [has_value(key, None)], [Op("put", key, value, lease.id)], ()
-
-        def record_repetition() -> None:
-            # The request has no idempotency key, so it creates the key again if that was deleted after the unanswered attempt.
-            if self._recorder:
-                self._recorder.begin(*creation).end_unknown()
-
-        # The cluster also hands the lock over between two polls, so one operation spans them all.
-        route = Route(self._cluster.current, is_cancelled=is_cancelled, before_repetition=record_repetition)
+        route = self._route(is_cancelled)
         with using_route(route):
-            call = self._recorder and self._recorder.begin(*creation)
-        try:
+            self._recorder.read_first(key)
+        # The cluster also hands the lock over between two polls, so one recorded call spans them all.
+        with self._recorder.lease_call("lock", key=key, value=value, lease=lease.id) as recorded:
+            recorded["type"] = "info"
             while True:
                 wait = max(0, min(self._poll_seconds, end - now()))
                 path = f"{key_path('locks', key)}?lease={lease.id}&wait={round(wait * 1000)}ms"
                 token: int | None = json.loads(self._request("POST", path, value, None, wait, route, end, tries_all=True).body)["token"]
-                if token and call:
-                    call.end(Result(True, [None]))
+                if token:
+                    recorded |= {"type": "ok", "token": token}
+                    break
                 route.check_cancelled()
-                if lease.lost.is_set() or not lease.is_alive():
+                if lease.lost.is_set() or not lease.is_alive() or now() >= end:
                     return None
-                if token or now() >= end:
-                    return token
                 route.node = self._cluster.after_poll(route.node)
-        finally:
-            if call:
-                call.end_unknown()
+        route.check_cancelled()
+        return None if lease.lost.is_set() or not lease.is_alive() else token
 
     def _read_for_history(self, key: bytes) -> Item | None:
         route = self._route(current_route.get(self._route()).is_cancelled)
@@ -421,9 +425,9 @@ class Client:
         version: int | None = None,
         keeps_ttl: bool = False,
     ) -> Callable[[], Result]:
-        """With `keeps_ttl`, the server keeps the key's deadline, and `ttl` only tells the recorder that the value expires."""
+        """With `keeps_ttl`, the server keeps the key's deadline."""
         ttl = None if ttl is None else _seconds(ttl)
-        op = Op("put", key, to_value(value), lease, None if ttl is None else round(ttl * 1000))
+        op = (PutKeepingTtl if keeps_ttl else Op)("put", key, to_value(value), lease, None if ttl is None else round(ttl * 1000))
         compare, condition = [], {}
         if expected:
             compare.append(expected)
@@ -452,10 +456,7 @@ class Client:
         is_write = any(op.op != "get" for op in (*then, *otherwise))
         key = str(uuid.uuid4()) if idempotency_key is None else idempotency_key
         headers = {"Idempotency-Key": idempotency_header(key), **(condition or {})} if is_write else {}
-        if self._recorder and is_write and idempotency_key is not None:
-            call = self._recorder.begin_repeatable((key, method, path, body), compare, then, otherwise)
-        else:
-            call = self._recorder.begin(compare, then, otherwise) if self._recorder else None
+        record = self._recorder.transaction(compare, then, otherwise, key if is_write else None, idempotency_key is None)
         began = Moment.now() if is_write else None
         was_sent = False
 
@@ -466,8 +467,7 @@ class Client:
                 reply = self._request(method, path, body, headers, route=Route(self._cluster.current, began=began))
             except (NotExecuted, Unknown) as error:
                 if not (is_repetition and is_write) and isinstance(error, NotExecuted):
-                    if call:
-                        call.end(error)
+                    record(error)
                     raise
                 # The rejection says nothing about the earlier attempts, and further ones would get it too.
                 is_futile = is_final(error)
@@ -476,8 +476,7 @@ class Client:
                 unknown.repeat = None if is_futile or (began and began.age() >= REPEAT_SECONDS) else send
                 raise unknown from error
             result = transaction_result(reply) if path == "/v1/txn" else key_result(reply)
-            if call:
-                call.end(result)
+            record(result)
             return result
 
         return send
@@ -502,20 +501,15 @@ class Client:
         has_one_attempt = len(cluster.given) == 1 and self.retry_seconds <= FIRST_ATTEMPT_SECONDS
         own.timeout = timeout_max if has_one_attempt else FIRST_ATTEMPT_SECONDS
         rejected: dict[Node, NotExecuted] = {}
-        is_repetition = False
 
         def attempt() -> Reply:
-            nonlocal is_repetition
             own.check_cancelled()
-            if is_repetition and own.before_repetition:
-                own.before_repetition()
             node = own.node
             try:
                 return self._attempt_on(own, method, path, body, headers or {}, wait)
             except TooOld:
                 raise
             except (NotExecuted, Unknown) as error:
-                is_repetition = not isinstance(error, NotExecuted | NotSent)
                 if isinstance(error, NotExecuted) and not error.temporary and error.code in ("tls_failed", "wrong_cluster"):
                     # One address may have a bad certificate or a foreign node. If all fail, the client's settings are wrong.
                     rejected[node] = error
@@ -631,6 +625,12 @@ def _then(call: Callable[[], R], convert: Callable[[R], T]) -> T:
         error.repeat = error.repeat and partial(_then, error.repeat, convert)
         raise
     return convert(result)
+
+
+def _promise(reply: Reply) -> dict[str, Any]:
+    """Returns the lease and its time to live, from the reply to a grant or a renewal."""
+    fields = json.loads(reply.body)
+    return {name: fields[name] for name in ("lease", "ttl_ms")}
 
 
 def _seconds(ttl: Ttl) -> float:

@@ -16,7 +16,7 @@ if sys.platform != "win32":
 
 Fields = dict[str, Any]
 # A process that holds the file's lock for this long is probably paused, so the others append without the lock.
-_LOCK_SECONDS = 0.5
+_LOCK_SECONDS = 0.05
 # An incomplete line that does not grow for this long is not being written.
 _TORN_SECONDS = 0.05
 

@@ -122,7 +122,7 @@ class Keeper:
 
     def _renew(self, route: Route) -> None:
         try:
-            self._client._attempt_on(route, "POST", key_path("leases", self.lease.id) + "/renew", None, {}, 0)
+            self._client._renew(self.lease.id, lambda path: self._client._attempt_on(route, "POST", path, None, {}, 0))
             with self._changed:
                 self._check_time()
                 if not self._has_ended and route.sent.steady + self._trusted > self.lease.valid_until:
@@ -132,7 +132,7 @@ class Keeper:
                 item = key_result(self._client._attempt_on(route, "GET", key_path("kv", held[0]) + "?versions", None, {}, 0)).results[0]
                 if item is None or item.created != held[1]:
                     self.stop()
-        except (NotExecuted, Unknown) as error:
+        except (NotExecuted, Unknown, OSError) as error:
             if isinstance(error, NotExecuted) and error.code == "lease_not_found":
                 self.stop()
 

@@ -27,8 +27,6 @@ class Route:
     # The time at which a write was created.
     began: Moment | None = None
     is_cancelled: IsCancelled | None = None
-    # Runs before each attempt that follows one with an unknown outcome.
-    before_repetition: Callable[[], None] | None = None
 
     def check_cancelled(self) -> None:
         if self.is_cancelled and self.is_cancelled():

@@ -32,6 +32,13 @@ class Op:
 
 
 @dataclass(frozen=True)
+class PutKeepingTtl(Op):
+    """A put after which the key has the same deadline."""
+
+    keep_ttl: bool = True
+
+
+@dataclass(frozen=True)
 class Item:
     """The state of a key. The value is empty in the result of a write."""
 

@@ -104,7 +104,7 @@ class Update:
                 self._ask_for_support()
                 return self._prepare()
             if deadlines.is_kept_by_server and not self._cannot_keep_ttl:
-                self._keeps_ttl, ttl = True, old.ttl_ms / 1000
+                self._keeps_ttl = True
             else:
                 self._deadline = deadlines.of(self._key, old, sent, received)
         self._value = to_value(self._change(old.value if old else None))

@@ -48,13 +48,13 @@ def etag(value: bytes) -> str:
     return f'"{hashlib.sha256(value).hexdigest()}"'
 
 
-def _fields(element: Compare | Op) -> dict[str, Any]:
+def set_fields(element: Compare | Op) -> dict[str, Any]:
     """Returns the fields that are set, with the key as bytes."""
     return {name: value for name, value in vars(element).items() if value is not None} | {"key": to_bytes(element.key)}
 
 
 def encode(element: Compare | Op) -> dict[str, Any]:
-    encoded = _fields(element)
+    encoded = set_fields(element)
     for name in {"key", "value"} & encoded.keys():
         data = encoded.pop(name)
         encoded[f"{name}_base64"] = b64encode(data).decode()
