@@ -182,7 +182,8 @@ impl<M: Covered> Coverage<M> {
 }
 
 /// The reason why an empty history is undecided.
-pub const NO_OPERATIONS: &str = "the history contains no operations, so nothing was checked; make sure that the test runs and records its clients";
+pub const NO_OPERATIONS: &str = "the history contains no operations, so nothing was checked; make sure that the test \
+                                 runs and records its clients";
 
 fn unread(of_key: &str, first_write: usize, last_attempt: Option<At>) -> String {
     let remedy = match last_attempt {
