@@ -172,7 +172,7 @@ pub use model::{Class, Content, Entry, Model, Passage, Reveal, Tally, Touch};
 pub use models::ModelKind;
 pub use models::event::{Event, EventType, FieldError, Wire};
 pub use online::{Online, OnlineOptions};
-pub use picture::{Interval, intervals, picture};
+pub use picture::{Caption, Interval, intervals, picture};
 pub use read::jsonl::write_jsonl;
 pub use read::lines::Malformed;
 pub use read::transactions::Recording;

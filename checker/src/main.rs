@@ -143,6 +143,10 @@ fn write_any_extras(
     }
 }
 
+fn caption(file: &str, merged: Option<&Merged>) -> eraft_checker::Caption {
+    eraft_checker::Caption::from(file).with_files(merged.into_iter().flat_map(Merged::files))
+}
+
 /// Writes a minimized history.
 fn write_minimized(target: &Path, mut small: Recording, merged: Option<&Merged>) -> Result<(), String> {
     if let Some(merged) = merged {
@@ -190,7 +194,7 @@ fn write_extras(
         }
     }
     if let Some(target) = &args.html {
-        let page = history.picture(report, file, &args.options());
+        let page = history.picture(report, caption(file, merged), &args.options());
         write_file(target, |out| out.write_all(page.as_bytes()))?;
     }
     Ok(())
@@ -205,7 +209,7 @@ fn write_transaction_extras(
     args: &Args,
 ) -> Result<(), String> {
     if let Some(target) = &args.html {
-        write_file(target, |out| out.write_all(history.picture(report, file).as_bytes()))?;
+        write_file(target, |out| out.write_all(history.picture(report, caption(file, merged)).as_bytes()))?;
     }
     match &args.minimize {
         Some(target) if report.verdict == transactions::Verdict::Violation => {

@@ -3,19 +3,17 @@
 
 use serde::Serialize;
 
-use crate::history::{History, Operation};
+use crate::history::{History, Operation, Position};
 use crate::model::{Class, Model};
+use crate::picture::Caption;
 use crate::picture::order::Partition;
 use crate::picture::text::Texts;
+use crate::picture::wording::Wording;
 use crate::report::{Evidence, Report};
 use crate::sorted::by_rank;
 
 /// JavaScript's numbers are exact up to here.
 const EXACT_MAX: u64 = 1 << 53;
-
-/// A clock that shows less than this began with the run or with the machine, so its times are shown as they are; others
-/// from the first on. Some eleven days.
-const SHORT_CLOCK_NS_MAX: u64 = 1_000_000_000_000_000;
 
 /// With more operations than this, times are rounded to microseconds, which takes half the room.
 const NANOSECONDS_OPERATIONS_MAX: usize = 20_000;
@@ -29,7 +27,14 @@ pub(crate) struct Columns {
     /// The partition of the core.
     #[serde(skip)]
     pub(crate) partition: Option<usize>,
+    /// The reason of the report, in the page's wording.
+    #[serde(skip)]
+    pub(crate) reason: Option<String>,
+    /// The places of the reads that have given the initial value of their key.
+    pub(crate) first_reads: Vec<usize>,
     processes: Vec<String>,
+    /// The file of each process; empty unless the history was merged from several files.
+    files: Vec<String>,
     keys: Vec<String>,
     /// The event of the return that ends each partition's order, or -1.
     cuts: Vec<i64>,
@@ -77,9 +82,11 @@ pub(crate) fn columns<M: Model>(
     history: &History<M::Op, M::Ret>,
     report: &Report,
     partitions: &[Partition],
+    caption: &Caption,
 ) -> Columns {
     let operations = &history.operations;
-    let describe = |operation: &Operation<M::Op, M::Ret>| describe(model, operation);
+    let wording = Wording::new(model, history);
+    let spans: Vec<_> = (0..operations.len()).map(|place| wording.span(place)).collect();
     let mut key = vec![0; operations.len()];
     let mut order = Vec::new();
     for (place, partition) in partitions.iter().enumerate() {
@@ -90,7 +97,7 @@ pub(crate) fn columns<M: Model>(
     let mut texts = Texts::default();
     for (number, operation) in operations.iter().enumerate() {
         let class = model.class(&operation.op, operation.ret()) != Class::ReadOnly;
-        texts.operation(&describe(operation), class, &partitions[key[number]].name);
+        texts.operation(&wording.text(number), class, &partitions[key[number]].name);
     }
     let initial = model.describe_state(&model.init());
     for partition in partitions {
@@ -107,14 +114,22 @@ pub(crate) fn columns<M: Model>(
     let after = |operation: &Operation<M::Op, M::Ret>| {
         operation.returned().map_or(0, |returned| returned.event - operation.invoked.event)
     };
-    let ahead = |position: crate::history::Position| position.line as i64 - position.event as i64;
+    let ahead = |position: Position| position.line as i64 - position.event as i64;
     let guilty = report.partition.as_ref();
     let guilty = guilty.and_then(|name| partitions.iter().position(|partition| partition.name == *name));
     let place = |evidence: &Evidence| evidence.find(operations).map_or(-1, |number| number as i64);
-    let (time_unit, times) = times(operations);
+    let (time_unit, times) = times(&spans);
+    let mut files: Vec<String> =
+        processes.iter().map(|process| caption.files.get(process).cloned().unwrap_or_default()).collect();
+    if files.iter().all(|file| *file == files[0]) {
+        files.clear();
+    }
     Columns {
         core: report.core.iter().map(place).collect(),
         partition: guilty,
+        reason: report.reason.as_deref().map(|reason| wording.reason(reason)),
+        first_reads: wording.first_reads(),
+        files,
         process: operations.iter().map(|operation| rank(operation.process)).collect(),
         processes: processes.iter().map(u64::to_string).collect(),
         keys: partitions.iter().map(|partition| partition.name.clone()).collect(),
@@ -124,12 +139,10 @@ pub(crate) fn columns<M: Model>(
         texts,
         invoked: differences(operations.iter().map(|operation| operation.invoked.event as i64)),
         returned: operations.iter().map(after).collect(),
-        invoked_line: differences(operations.iter().map(|operation| ahead(operation.invoked))),
-        returned_line: operations
+        invoked_line: differences(spans.iter().map(|(invoked, _)| ahead(*invoked))),
+        returned_line: spans
             .iter()
-            .map(|operation| {
-                operation.returned().map_or(0, |returned| ahead(returned) - ahead(operation.invoked))
-            })
+            .map(|(invoked, returned)| returned.map_or(0, |returned| ahead(returned) - ahead(*invoked)))
             .collect(),
         times,
         time_unit,
@@ -140,21 +153,14 @@ pub(crate) fn columns<M: Model>(
 }
 
 /// The times in the order of the events, if all events have one.
-fn times<O, R>(operations: &[Operation<O, R>]) -> (u64, Vec<i64>) {
-    let unit = if operations.len() > NANOSECONDS_OPERATIONS_MAX { 1_000 } else { 1 };
-    let positions = operations.iter().flat_map(|operation| [Some(operation.invoked), operation.returned()]);
+fn times(spans: &[(Position, Option<Position>)]) -> (u64, Vec<i64>) {
+    let unit = if spans.len() > NANOSECONDS_OPERATIONS_MAX { 1_000 } else { 1 };
+    let positions = spans.iter().flat_map(|(invoked, returned)| [Some(*invoked), *returned]);
     let mut positions: Vec<_> = positions.flatten().collect();
     by_rank(&mut positions, |position| [position.event, 0]);
     let times: Option<Vec<u64>> = positions.iter().map(|position| position.time_ns.get()).collect();
-    let times = times.unwrap_or_default();
-    let (Some(first), Some(last)) = (times.iter().min(), times.iter().max()) else {
-        return (unit, Vec::new());
-    };
-    let base = if *last < SHORT_CLOCK_NS_MAX { 0 } else { *first };
-    if last - base >= EXACT_MAX {
-        return (unit, Vec::new());
-    }
-    (unit, differences(times.iter().map(|time| ((time - base) / unit) as i64)))
+    let times = times.filter(|times| times.iter().all(|time| *time < EXACT_MAX)).unwrap_or_default();
+    (unit, differences(times.iter().map(|time| (time / unit) as i64)))
 }
 
 fn note(note: &crate::history::Note) -> Note {
@@ -163,9 +169,4 @@ fn note(note: &crate::history::Note) -> Note {
     let lane = field("lane").unwrap_or("notes").to_owned();
     let lasts = note.content.get("lasts").is_some_and(|lasts| lasts == true);
     Note { event: note.event, line: note.line, lane, text, lasts }
-}
-
-/// An operation with its answer, as in a report.
-pub(crate) fn describe<M: Model>(model: &M, operation: &Operation<M::Op, M::Ret>) -> String {
-    model.describe(&operation.op, operation.ret())
 }

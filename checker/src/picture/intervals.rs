@@ -2,7 +2,6 @@
 
 use serde::Serialize;
 
-use super::data;
 use super::order;
 use crate::check::Options;
 use crate::history::History;
@@ -45,7 +44,7 @@ pub fn intervals<M: Model>(
         .map(|operation| Interval {
             process: operation.process,
             partition: String::new(),
-            text: data::describe(model, operation),
+            text: model.describe(&operation.op, operation.ret()),
             invoked_ns: operation.invoked.time_ns.get(),
             returned_ns: operation.returned().and_then(|returned| returned.time_ns.get()),
             place: None,

@@ -3,7 +3,7 @@
 use crate::history::History;
 use crate::model::{Class, Model};
 use crate::picture::order::Partition;
-use crate::picture::{data, page};
+use crate::picture::{Caption, data, page};
 use crate::report::Report;
 
 /// A transaction as the timeline shows it.
@@ -42,17 +42,17 @@ impl Model for Labels {
 pub(crate) fn page(
     history: &History<Label, ()>,
     report: &Report,
-    title: &str,
+    caption: &Caption,
     heading: &str,
     isolation: serde_json::Value,
 ) -> String {
     let operations = (0..history.operations.len()).collect();
     let whole = Partition { name: "all keys".to_owned(), operations, order: Vec::new(), cut: None };
     page::page_with(
-        title,
+        &caption.title,
         heading,
         report,
-        &data::columns(&Labels, history, report, &[whole]),
+        &data::columns(&Labels, history, report, &[whole], caption),
         Some(isolation),
     )
 }

@@ -17,6 +17,9 @@ pub(crate) mod isolation;
 mod order;
 mod page;
 mod text;
+mod wording;
+
+use std::collections::BTreeMap;
 
 pub use intervals::{Interval, intervals};
 
@@ -25,15 +28,37 @@ use crate::history::History;
 use crate::model::Model;
 use crate::report::Report;
 
+/// The names on a page: its title, and the file of each process. A string converts to a caption without files.
+#[derive(Clone, Debug)]
+pub struct Caption {
+    title: String,
+    files: BTreeMap<u64, String>,
+}
+
+impl Caption {
+    /// Names the file of each of these processes, for a history that was merged from several files.
+    #[must_use]
+    pub fn with_files(self, files: impl IntoIterator<Item = (u64, String)>) -> Self {
+        Self { files: files.into_iter().collect(), ..self }
+    }
+}
+
+impl<T: AsRef<str> + ?Sized> From<&T> for Caption {
+    fn from(title: &T) -> Self {
+        Self { title: title.as_ref().to_owned(), files: BTreeMap::new() }
+    }
+}
+
 /// Renders `history` and its `report` as an HTML timeline. Each partition is linearized again within the
 /// limits in `options`; a partition that exceeds them is shown without linearization points.
 pub fn picture<M: Model>(
     model: &M,
     history: &History<M::Op, M::Ret>,
     report: &Report,
-    title: &str,
+    caption: impl Into<Caption>,
     options: &Options,
 ) -> String {
     let partitions = order::partitions(model, history, options);
-    page::page(title, report, &data::columns(model, history, report, &partitions))
+    let caption = caption.into();
+    page::page(&caption.title, report, &data::columns(model, history, report, &partitions, &caption))
 }

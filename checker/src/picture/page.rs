@@ -44,7 +44,7 @@ pub(crate) fn page_with(
         "title" => escape(title),
         "verdict" => report.verdict.to_string(),
         "heading" => escape(heading),
-        "reason" => escape(&reason(report)),
+        "reason" => escape(&reason(report, columns)),
         "version" => env!("CARGO_PKG_VERSION").to_owned(),
         "style" => style.clone(),
         "history" => history(report, columns, isolation.as_ref()),
@@ -53,8 +53,8 @@ pub(crate) fn page_with(
     })
 }
 
-fn reason(report: &Report) -> String {
-    match &report.reason {
+fn reason(report: &Report, columns: &Columns) -> String {
+    match &columns.reason {
         Some(reason) => reason.clone(),
         None if report.operations == 0 => "The history contains no operations that could have taken effect.".to_owned(),
         None if report.operations == report.unknown => "No operation succeeded, so nothing was checked.".to_owned(),
@@ -74,7 +74,7 @@ fn history(report: &Report, columns: &Columns, isolation: Option<&Value>) -> Str
         "verdict": report.verdict,
         "operations": report.operations,
         "unknown": report.unknown,
-        "failed": report.failed,
+        "failed": report.failed.saturating_sub(columns.first_reads.len()),
         "partition": columns.partition,
         "states": report.states,
         "core": core,

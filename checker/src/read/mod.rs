@@ -44,7 +44,7 @@ use crate::models::register::{Register, RegisterOp, RegisterRet};
 use crate::models::set::{Set, SetOp, WholeSet, WholeSetOp, WholeSetRet};
 use crate::models::store::{Store, StoreOp, StoreRet};
 use crate::online::OnlineOptions;
-use crate::picture::{Interval, intervals, picture};
+use crate::picture::{Caption, Interval, intervals, picture};
 use crate::read::jsonl::write_jsonl;
 use crate::read::lines::Malformed;
 pub use crate::read::source::{Guess, Source};
@@ -189,8 +189,8 @@ impl AnyHistory {
 
     /// Renders the history and `report` as an HTML timeline; see [`picture()`].
     #[cfg_attr(not(feature = "cli"), inline)]
-    pub fn picture(&self, report: &Report, title: &str, options: &Options) -> String {
-        each!(self, model, history => picture(model, history, report, title, options))
+    pub fn picture(&self, report: &Report, caption: impl Into<Caption>, options: &Options) -> String {
+        each!(self, model, history => picture(model, history, report, caption, options))
     }
 
     /// Returns the operations as intervals, annotated with `report`; see [`Interval`].

@@ -8,13 +8,14 @@ use super::consistency::listed;
 use super::history::{History, Outcome};
 use super::report::{Finding, Member, Report, Verdict};
 use crate::history::{self, Operation, Optional};
+use crate::picture::Caption;
 use crate::picture::isolation::{self, Label};
 use crate::report::{self, Evidence, Role};
 
 impl History {
     /// Renders the history as a self-contained HTML page with a diagram of each cycle and a timeline. `report` must come
     /// from this history.
-    pub fn picture(&self, report: &Report, title: &str) -> String {
+    pub fn picture(&self, report: &Report, caption: impl Into<Caption>) -> String {
         let first = report.anomalies.first().map_or(&[][..], |finding| &finding.transactions);
         let (mut operations, mut core) = (Vec::new(), Vec::new());
         // The row of each transaction among `operations`, which omit the failed ones.
@@ -76,7 +77,7 @@ impl History {
         isolation::page(
             &history,
             &summary,
-            title,
+            &caption.into(),
             &heading,
             json!({ "keys": report.keys, "findings": findings }),
         )

@@ -119,7 +119,7 @@ fn page_marks_the_operations_of_core_and_order() {
     assert_eq!(columns["cuts"][guilty], 6);
     assert_eq!(columns["order_length"].as_array().unwrap().len(), 2);
     assert_eq!(columns["notes"][0]["lane"], HOSTILE);
-    assert_eq!(columns["times"].as_array().unwrap()[..3], [1000, 1000, 500]);
+    assert_eq!(columns["times"].as_array().unwrap()[..3], [0, 1000, 500]);
 }
 
 #[test]
@@ -344,6 +344,102 @@ fn operation_labels_match_the_model_descriptions() {
         serde_json::from_str::<Vec<(String, Option<String>)>>(&told).unwrap(),
         expected.into_iter().step_by(11).collect::<Vec<_>>()
     );
+}
+
+/// The lines of a `kv` history with `header` in which each operation takes 1 ms. The first starts `from_ms` after a date in 2027.
+fn log(header: &str, from_ms: u64, operations: &[(u64, String, &str)]) -> String {
+    let mut text = format!("{{\"format\":\"eraft-history\",\"version\":1,\"model\":\"kv\"{header}}}\n");
+    for (number, (process, request, result)) in (0..).zip(operations) {
+        let time = (1_799_433_096_854 + from_ms + 2 * number) * 1_000_000_u64;
+        text += &format!(
+            "{{\"process\":{process},\"type\":\"invoke\",\"key\":\"k\",{request},\"time\":{time}}}\n"
+        );
+        text += &format!("{{\"process\":{process},\"type\":\"ok\"{result},\"time\":{}}}\n", time + 1_000_000);
+    }
+    text
+}
+
+fn get(process: u64, result: &str) -> (u64, String, &str) {
+    (process, r#""f":"get""#.to_owned(), result)
+}
+
+fn put(process: u64, f: &str, value: &str) -> (u64, String, &'static str) {
+    (process, format!(r#""f":"{f}","value":"{value}""#), "")
+}
+
+const OLD: &str = r#","value":"old""#;
+const MISSING: &str = r#","value":null"#;
+const FROM_READS: &str = r#","initial_from_reads":true"#;
+
+fn reason(page: &str) -> String {
+    between(page, "class=\"reason\">", "</p>").replace("&quot;", "'").replace("&gt;", ">")
+}
+
+#[test]
+fn page_counts_times_from_the_start_of_the_history() {
+    let page = page(&log("", 0, &[put(1, "put", "1799433096856.000 ms"), get(2, MISSING)]), "a.jsonl");
+    let reason = reason(&page);
+    assert!(
+        reason.contains("lines 2-3, 0.000-1.000 ms") && reason.contains("lines 4-5, 2.000-3.000 ms"),
+        "{reason}"
+    );
+    assert!(reason.contains("'1799433096856.000 ms'"), "a value is no time: {reason}");
+    assert_eq!(columns(&page)["times"], serde_json::json!([0, 1_000_000, 1_000_000, 1_000_000]));
+}
+
+#[test]
+fn page_shows_a_first_read_as_a_read_and_a_put_as_a_put() {
+    let read = page(&log(FROM_READS, 0, &[get(1, OLD), put(1, "put", "new"), get(2, OLD)]), "a.jsonl");
+    let said = reason(&read);
+    assert!(
+        said.contains("get 'k' -> 'old' (the initial value; process 1, lines 2-3, 0.000-1.000 ms)"),
+        "{said}"
+    );
+    assert!(!said.contains("put 'k' 'old'") && said.contains("put 'k' 'new'"), "{said}");
+    assert_eq!(
+        (&columns(&read)["first_reads"], &data(&read)["failed"]),
+        (&serde_json::json!([0]), &0.into())
+    );
+
+    let operations = [get(1, MISSING), put(1, "put", "old"), put(1, "put", "new"), get(2, OLD)];
+    let written = page(&log(FROM_READS, 0, &operations), "a.jsonl");
+    assert!(reason(&written).contains("put 'k' 'old'"), "{}", reason(&written));
+    assert_eq!(columns(&written)["first_reads"], serde_json::json!([]));
+}
+
+#[test]
+fn page_names_the_file_of_each_process_if_there_are_several() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("a.jsonl"), log("", 0, &[put(1, "put", "new")])).unwrap();
+    std::fs::write(directory.path().join("b.jsonl"), log("", 9, &[get(1, MISSING)])).unwrap();
+    let files = |logs: &[&str]| {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_eraft-check"));
+        command.current_dir(&directory).args(["--order-by-time", "--html", "page.html"]).args(logs);
+        command.output().unwrap();
+        columns(&std::fs::read_to_string(directory.path().join("page.html")).unwrap())["files"].clone()
+    };
+    assert_eq!(files(&["a.jsonl", "b.jsonl"]), serde_json::json!(["a.jsonl", "b.jsonl"]));
+    assert_eq!(files(&["a.jsonl"]), serde_json::json!([]));
+}
+
+#[test]
+#[ignore = "nightly, optimized"]
+fn page_opens_with_labels_on_the_impossible_result_and_the_latest_conflict() {
+    let mut operations: Vec<_> = (0..20).map(|number| put(1, "put", &format!("session-{number}"))).collect();
+    operations.push(get(2, MISSING));
+    let options = Options::default();
+    let history = read_history(log("", 0, &operations).as_bytes(), Format::Auto, None).unwrap();
+    let mut report = history.check(&options);
+    // Evidence that was not minimized has every write, in the order of the history.
+    let write = report.core[1].clone();
+    report.core.truncate(1);
+    report
+        .core
+        .extend((0..20).map(|number| eraft_checker::Evidence { invoked_event: 2 * number, ..write.clone() }));
+    let Some(dom) = in_browser(&history.picture(&report, "a.jsonl", &options), "", "") else { return };
+    assert!(between(&dom, "data-labelled=\"", "\"").starts_with("20 19 18"), "{dom:.400}");
+    let list = between(&dom, "<ol id=\"list\">", "</ol>");
+    assert!(list.split("<li>").nth(2).is_some_and(|second| second.contains("session-19")), "{list}");
 }
 
 /// Returns the DOM after the script has run, or `None` if there is no browser.

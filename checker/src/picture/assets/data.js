@@ -12,6 +12,14 @@ function compose(shape, next) {
   return shape.split(' ').map((word) => (word === '?' ? next() : word)).join(' ');
 }
 
+// The impossible result comes first, and the merely concurrent operations last. Among the others, the latest has left the state
+// that the result contradicts.
+function byRelevance({ start, end }) {
+  const weight = ({ role }) => (role === 'unplaceable' ? 0 : role === 'concurrent' ? 2 : 1);
+  const moment = ({ operation }) => (operation < 0 ? -1 : end[operation] === Infinity ? start[operation] : end[operation]);
+  return (a, b) => weight(a) - weight(b) || (weight(a) === 1 ? moment(b) - moment(a) : 0);
+}
+
 async function load() {
   const head = JSON.parse(document.getElementById('history').textContent);
   const columns = await inflate(head.columns);
@@ -26,7 +34,9 @@ async function load() {
     endLine: end.map((event, i) => event + ahead[i] + columns.returned_line[i]),
     timed: columns.times.length > 0,
     role: new Map(),
+    files: columns.files, firstReads: new Set(columns.first_reads),
   };
+  if (!history.isolation) history.core.sort(byRelevance(history));
   history.core.forEach((member) => {
     if (member.operation >= 0 && !history.role.has(member.operation)) history.role.set(member.operation, member.role);
   });
@@ -75,7 +85,7 @@ function readTexts(history, { texts, keys, key }) {
       mine.push(word);
       return word;
     }));
-    history.changes.push(shape % 2 === 1);
+    history.changes.push(shape % 2 === 1 && !history.firstReads.has(i));
     own.push(mine);
   });
   return own;

@@ -1,6 +1,12 @@
 // Draws what is visible: rows and operations are found by bisection, and what is narrower than a pixel is drawn once.
 
-const GUTTER = 104;
+const GUTTER_MIN = 104;
+const GUTTER_MAX = 220;
+// The gutter grows with the names of the files.
+let gutterWidth = GUTTER_MIN;
+const LINE = 14;
+// A shortened label with fewer letters in a line does not tell what an operation is.
+const LETTERS_MIN = 10;
 // What happened last is not drawn on the very edge.
 const MARGIN = 10;
 const AXIS = 26;
@@ -45,6 +51,24 @@ function fitted(context, text, width) {
   return letters < 2 ? '' : `${text.slice(0, letters - 1)}…`;
 }
 
+// Breaks a text between its words into lines of so many letters. A longer word gets a line of its own.
+function wrapped(text, letters) {
+  const lines = [];
+  for (const word of text.split(' ')) {
+    if (lines.length && lines.at(-1).length + 1 + word.length <= letters) lines.push(`${lines.pop()} ${word}`);
+    else lines.push(word);
+  }
+  return lines;
+}
+
+// The names of the files without the directories that all of them share.
+function shortNames(files) {
+  const paths = files.map((file) => file.split('/'));
+  let shared = 0;
+  while (paths.length && paths.every((path) => shared + 1 < path.length && path[shared] === paths[0][shared])) shared += 1;
+  return paths.map((path) => path.slice(shared).join('/'));
+}
+
 // Request and answer; an arrow inside a string is not the one between them.
 function halves(text) {
   let quoted = false;
@@ -57,7 +81,9 @@ function halves(text) {
 }
 
 function makePainter(history, canvas, overview) {
-  const painter = { colours: palette(), visible: 0, hits: [] };
+  const painter = { colours: palette(), visible: 0, hits: [], labelled: new Set() };
+  const names = shortNames(history.files);
+  gutterWidth = names.reduce((width, name) => Math.min(GUTTER_MAX, Math.max(width, name.length * 7.25 + 22)), GUTTER_MIN);
   // What is left out has a lane of its own.
   const headHeight = (scene) => AXIS + (scene.lanes.length + (scene.axisOf.gaps.length ? 1 : 0)) * LANE;
   painter.headHeight = headHeight;
@@ -127,9 +153,26 @@ function makePainter(history, canvas, overview) {
     const texts = [`${request} → ${answer}`, `${short} → ${answer}`];
     if (answer === 'ok' || answer === 'unknown' || !answer) texts.splice(0, 2, request, short);
     else texts.push(...(history.changes[i] ? [request, short] : [`→ ${answer}`]));
-    const best = texts.find((text) => text.length * 7.25 <= room);
-    if (best === undefined && history.role.has(i) && beside(context, i, left, right, top, edges, before, after)) return;
+    // An operation of the core keeps both its request and its answer.
+    const best = texts.slice(0, history.role.has(i) ? 2 : undefined).find((text) => text.length * 7.25 <= room);
+    if (best === undefined && history.role.has(i)) {
+      const lines = (mayShorten) => inLines(context, i, texts[1], from, room, top, mayShorten);
+      if (lines(false) || beside(context, i, left, right, top, edges, before, after) || lines(room >= LETTERS_MIN * 7.25)) return;
+    }
+    if (best !== undefined) painter.labelled.add(i);
     context.fillText(fitted(context, best ?? texts.at(-1), room), from, top + boxHeight / 2 + 0.5);
+  }
+
+  // Writes a label on several lines of its box, if it fits or may be shortened.
+  function inLines(context, i, text, from, room, top, mayShorten) {
+    const letters = Math.floor(room / 7.25);
+    const lines = wrapped(text, letters);
+    const last = Math.floor(boxHeight / LINE) - 1;
+    if (lines.length > last) lines.push(lines.splice(last).join(' '));
+    if (!mayShorten && lines.some((line) => line.length > letters)) return false;
+    lines.forEach((line, number) => context.fillText(fitted(context, line, room), from, top + boxHeight / 2 + (number - (lines.length - 1) / 2) * LINE));
+    painter.labelled.add(i);
+    return true;
   }
 
   // What an operation of the core says must be seen, if need be next to its box.
@@ -147,6 +190,7 @@ function makePainter(history, canvas, overview) {
     const start = length(text) < roomAfter ? right + 7 : left - length(text);
     context.fillStyle = painter.colours.ink;
     context.fillText(text, start, top + boxHeight / 2 + 0.5);
+    painter.labelled.add(i);
     return true;
   }
 
@@ -218,9 +262,9 @@ function makePainter(history, canvas, overview) {
         state.free = at + context.measureText(text).width + 24;
       }
     };
-    const state = { free: GUTTER - 1 };
+    const state = { free: gutterWidth - 1 };
     const span = view.right - view.left;
-    const wanted = Math.max(2, Math.floor((width - GUTTER) / 110));
+    const wanted = Math.max(2, Math.floor((width - gutterWidth) / 110));
     if (scene.axis === 'time') {
       const step = niceStep(span / wanted);
       for (let t = Math.max(0, Math.ceil(view.left / step) * step); t <= view.right; t += step) mark(t, duration(t), state);
@@ -236,13 +280,14 @@ function makePainter(history, canvas, overview) {
   painter.draw = (scene, view) => {
     painter.scene = scene;
     painter.hits = [];
+    painter.labelled.clear();
     painter.visible = 0;
     const { context, width, height } = prepare(canvas);
     const c = painter.colours;
     const head = headHeight(scene);
     rowHeight = Math.min(ROW_MAX, Math.max(ROW_MIN, Math.floor((height - head - 40) / Math.max(1, scene.rows.length))));
     boxHeight = rowHeight - 16;
-    const edges = { left: GUTTER, right: width, cut: Number.isNaN(scene.cut) ? Infinity : view.x(scene.cut) };
+    const edges = { left: gutterWidth, right: width, cut: Number.isNaN(scene.cut) ? Infinity : view.x(scene.cut) };
     const foot = height - (Number.isNaN(scene.cut) ? 0 : FOOT);
     const firstRow = Math.max(0, Math.floor(view.top / rowHeight));
     const lastRow = Math.min(scene.rows.length, Math.ceil((view.top + height - head) / rowHeight));
@@ -260,7 +305,7 @@ function makePainter(history, canvas, overview) {
     axisLabels(context, scene, view, width, height);
     context.save();
     context.beginPath();
-    context.rect(GUTTER, head, width - GUTTER, height - head);
+    context.rect(gutterWidth, head, width - gutterWidth, height - head);
     context.clip();
     gaps(context, scene, view, head, foot);
     if (!Number.isNaN(scene.cut)) {
@@ -270,7 +315,7 @@ function makePainter(history, canvas, overview) {
     }
     context.save();
     context.beginPath();
-    context.rect(GUTTER, head, width - GUTTER, foot - head);
+    context.rect(gutterWidth, head, width - gutterWidth, foot - head);
     context.clip();
     context.font = FONT;
     for (let number = firstRow; number < lastRow; number += 1) row(context, scene, view, number, head + number * rowHeight - view.top, edges);
@@ -298,7 +343,7 @@ function makePainter(history, canvas, overview) {
   }
 
   function cutLine(context, x, top, bottom, width) {
-    if (x < GUTTER || x > width) return;
+    if (x < gutterWidth || x > width) return;
     const c = painter.colours;
     context.strokeStyle = c.bad;
     context.lineWidth = 2;
@@ -410,17 +455,17 @@ function makePainter(history, canvas, overview) {
     context.strokeStyle = c.faint;
     context.lineWidth = 1;
     context.beginPath();
-    context.moveTo(GUTTER - 0.5, 0);
-    context.lineTo(GUTTER - 0.5, height);
+    context.moveTo(gutterWidth - 0.5, 0);
+    context.lineTo(gutterWidth - 0.5, height);
     context.moveTo(0, head - 0.5);
     context.lineTo(canvas.clientWidth, head - 0.5);
     context.stroke();
     context.fillStyle = c.soft;
-    scene.lanes.forEach(({ name }, number) => context.fillText(fitted(context, name, GUTTER - 16), 12, AXIS + number * LANE + LANE / 2 + 0.5));
+    scene.lanes.forEach(({ name }, number) => context.fillText(fitted(context, name, gutterWidth - 16), 12, AXIS + number * LANE + LANE / 2 + 0.5));
     if (scene.axisOf.gaps.length) context.fillText('events hidden', 12, AXIS + scene.lanes.length * LANE + LANE / 2 + 0.5);
     context.save();
     context.beginPath();
-    context.rect(0, head, GUTTER, foot - head);
+    context.rect(0, head, gutterWidth, foot - head);
     context.clip();
     for (let number = firstRow; number < lastRow; number += 1) {
       const { process } = scene.rows[number];
@@ -431,10 +476,18 @@ function makePainter(history, canvas, overview) {
         context.strokeStyle = c['read-edge'];
         context.beginPath();
         context.moveTo(0, y);
-        context.lineTo(GUTTER, y);
+        context.lineTo(gutterWidth, y);
         context.stroke();
       }
-      context.fillText(fitted(context, `process ${history.processes[process]}`, GUTTER - 14), 12, head + number * rowHeight - view.top + rowHeight / 2);
+      const middle = head + number * rowHeight - view.top + rowHeight / 2;
+      const file = names[process];
+      if (file) {
+        // The names of workers' files tend to differ at their ends.
+        const letters = Math.floor((gutterWidth - 14) / 7.25);
+        context.fillText(file.length > letters ? `…${file.slice(1 - letters)}` : file, 12, middle - 8);
+        context.fillStyle = c.soft;
+      }
+      context.fillText(fitted(context, `process ${history.processes[process]}`, gutterWidth - 14), 12, file ? middle + 8 : middle);
     }
     context.restore();
   }

@@ -12,8 +12,8 @@ async function start() {
   const view = { left: 0, right: 1, top: 0 };
   let scene;
   let width = 1;
-  view.x = (place) => GUTTER + ((place - view.left) / (view.right - view.left)) * width;
-  view.from = (x) => view.left + ((x - GUTTER) / width) * (view.right - view.left);
+  view.x = (place) => gutterWidth + ((place - view.left) / (view.right - view.left)) * width;
+  view.from = (x) => view.left + ((x - gutterWidth) / width) * (view.right - view.left);
   const choice = { key: -1, core: false, axis: 'order', query: '' };
   const redraw = once(paint);
 
@@ -30,12 +30,13 @@ async function start() {
   }
 
   function paint() {
-    width = Math.max(1, canvas.clientWidth - GUTTER - MARGIN);
+    width = Math.max(1, canvas.clientWidth - gutterWidth - MARGIN);
     clamp();
     pickRows();
     clamp();
     painter.draw(scene, view);
     say('visible', painter.visible);
+    say('labelled', [...history.role.keys()].filter((i) => painter.labelled.has(i)).join(' '));
     say('rows', scene.rows.length);
     say('shown', scene.operations.length);
     say('view', `${view.left.toFixed(2)} ${view.right.toFixed(2)}`);
@@ -72,7 +73,7 @@ async function start() {
     scene.found = [];
     if (words.length) {
       const fits = (i) => {
-        const text = `${history.text[i]} process ${history.processes[history.process[i]]} line ${history.startLine[i]}`.toLowerCase();
+        const text = `${history.text[i]} ${history.files[history.process[i]] ?? ''} process ${history.processes[history.process[i]]} line ${history.startLine[i]}`.toLowerCase();
         return words.every((word) => text.includes(word));
       };
       scene.found = scene.operations.filter(fits);
@@ -105,9 +106,8 @@ async function start() {
     return [place(middle - FIRST_SPAN / 2), place(middle + FIRST_SPAN / 2)];
   }
 
-  // All of the core with some room, unless it is so far apart that nothing could be seen.
-  function aroundCore() {
-    const members = [...history.role.keys()].filter((i) => scene.operationSet.has(i));
+  // The members of the core with some room, unless they are so far apart that nothing could be seen.
+  function aroundCore(members = [...history.role.keys()].filter((i) => scene.operationSet.has(i))) {
     const from = Math.min(...members.map((i) => scene.x0[i]));
     const to = Math.max(...members.map((i) => (scene.x1[i] === Infinity ? scene.x0[i] : scene.x1[i])));
     if (scene.axis === 'time') {
@@ -168,7 +168,29 @@ async function start() {
     redraw();
   }
 
-  // The first view: the core, if it is close together; else only the core; or the beginning.
+  // Shows `members`, and returns whether each of their bars has a label.
+  function frame(members, ends) {
+    [view.left, view.right] = ends;
+    reveal(members[0]);
+    paint();
+    return painter.hits.every(({ i }) => !members.includes(i) || painter.labelled.has(i));
+  }
+
+  // Shows the core among the other operations, or else alone, or else its most relevant members: the first view in which they have labels.
+  function frameCore(core) {
+    let members = core.filter((i) => scene.operationSet.has(i));
+    const among = aroundCore(members);
+    if (among && frame(members, among)) return;
+    choose({ core: true }, false);
+    if (frame(members, [scene.first, scene.last])) return;
+    while (members.length > 2) {
+      members = members.slice(0, Math.max(2, Math.floor(members.length * 0.7)));
+      const places = members.flatMap((i) => [scene.x0[i], scene.x1[i]]).filter(Number.isFinite);
+      if (frame(members, [Math.min(...places) - 0.75, Math.max(...places) + 0.75])) return;
+    }
+  }
+
+  // The first view: the core, or the beginning.
   function home() {
     painter.selected = undefined;
     const members = [...history.role.keys()];
@@ -179,11 +201,8 @@ async function start() {
       redraw();
       return;
     }
-    const core = aroundCore();
-    if (!core) choose({ core: true }, false);
-    [view.left, view.right] = core ?? [scene.first, scene.last];
-    const guilty = members.find((i) => history.role.get(i) === 'unplaceable') ?? members[0];
-    reveal(guilty);
+    frameCore(members);
+    const [guilty] = members;
     byId('selected').replaceChildren(...describe(history, guilty));
     painter.selected = guilty;
     redraw();
@@ -281,7 +300,7 @@ function controls(app) {
     const { left, top } = canvas.getBoundingClientRect();
     const [x, y] = [event.clientX - left, event.clientY - top];
     const found = painter.hits.filter((area) => x >= area.left && x <= area.right && y >= area.top && y <= area.bottom);
-    return x < GUTTER ? undefined : found.at(-1);
+    return x < gutterWidth ? undefined : found.at(-1);
   }
   function hide() { byId('tip').hidden = true; }
   function show(event, area) {
@@ -312,7 +331,7 @@ function controls(app) {
     if (!drag.moved) return;
     hide();
     canvas.classList.add('dragging');
-    const by = (dx / (canvas.clientWidth - GUTTER - MARGIN)) * (drag.right - drag.left);
+    const by = (dx / (canvas.clientWidth - gutterWidth - MARGIN)) * (drag.right - drag.left);
     [view.left, view.right, view.top] = [drag.left - by, drag.right - by, drag.top - dy];
     app.redraw();
   });

@@ -14,9 +14,18 @@ function element(name, className, ...children) {
   return made;
 }
 
+const FIRST_READ = 'first read, taken as the initial value';
+
+// The process of an operation, and its file and line as far as they are known.
+function origin(history, i) {
+  const line = history.startLine[i] > 0 && `line ${history.startLine[i].toLocaleString('en')}`;
+  return [`process ${history.processes[history.process[i]]}`, history.files[history.process[i]], line].filter(Boolean).join(', ');
+}
+
 function describe(history, i) {
   const role = history.role.get(i);
   const pairs = [['process', history.processes[history.process[i]]]];
+  if (history.files.length) pairs.push(['file', history.files[history.process[i]]]);
   const returned = history.end[i] !== Infinity;
   if (history.startLine[i] > 0) pairs.push(['lines', `${history.startLine[i].toLocaleString('en')} – ${returned ? history.endLine[i].toLocaleString('en') : 'never returned'}`]);
   if (history.timed) {
@@ -25,7 +34,9 @@ function describe(history, i) {
     const from = instant(history.startTime[i]);
     pairs.push(['time', returned ? `${from} – ${instant(history.endTime[i])} (took ${duration(history.endTime[i] - history.startTime[i])})` : `${from} – never returned`]);
   }
-  if (history.rank[i] >= 0) {
+  if (history.firstReads.has(i)) {
+    pairs.push(['position', FIRST_READ]);
+  } else if (history.rank[i] >= 0) {
     pairs.push(['state before', history.before[i]], ['state after', history.after[i]]);
     pairs.push(['position', `${(history.rank[i] + 1).toLocaleString('en')} in the linearization of ${history.keys[history.key[i]]}`]);
   } else if (role === 'unplaceable') {
@@ -80,8 +91,8 @@ function fillPanel(history, select) {
       button.append(element('span', 'code', text));
       button.disabled = true;
     } else {
-      const place = history.startLine[operation] > 0 ? `, line ${history.startLine[operation].toLocaleString('en')}` : '';
-      button.append(element('span', 'code', history.text[operation]), element('small', '', `process ${history.processes[history.process[operation]]}${place} · ${ROLES[role] ?? role}`));
+      const part = history.firstReads.has(operation) ? FIRST_READ : ROLES[role] ?? role;
+      button.append(element('span', 'code', history.text[operation]), element('small', '', `${origin(history, operation)} · ${part}`));
       button.addEventListener('click', () => select(operation, true));
     }
     list.append(element('li', '', button));
@@ -110,8 +121,7 @@ function fillWhen(history, select) {
 
 function link(history, operation, select) {
   const [request] = halves(history.text[operation]);
-  const place = history.startLine[operation] > 0 ? `, line ${history.startLine[operation].toLocaleString('en')}` : '';
-  const button = element('button', 'link', element('span', 'code', request), ` (process ${history.processes[history.process[operation]]}${place})`);
+  const button = element('button', 'link', element('span', 'code', request), ` (${origin(history, operation)})`);
   button.type = 'button';
   button.addEventListener('click', () => select(operation, true));
   return button;

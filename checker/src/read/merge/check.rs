@@ -95,6 +95,11 @@ impl Merged {
         self.origins.get(&process)
     }
 
+    /// The name of each process's file.
+    pub fn files(&self) -> impl Iterator<Item = (u64, String)> {
+        self.origins.iter().map(|(process, origin)| (*process, origin.file.clone()))
+    }
+
     /// Checks a history of single operations. Returns `None` for transactions, whose [`Merged::recording`] is checked as usual.
     pub fn check(&mut self, options: &Options) -> Option<Report> {
         if self.sorted_events.is_empty() {
