@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use eraft_checker::internal::text::message;
 use eraft_testbed_core::timeline::lexicon::Words;
-use eraft_testbed_core::timeline::{Asked, Colour, Column, Family, Page, Scene, States};
+use eraft_testbed_core::timeline::{Asked, Colour, Column, Family, Flight, Page, Scene, States};
 
 use crate::plan::events::message_kind;
 use crate::plan::{FaultKind, NodeId, Plan};
@@ -22,6 +22,14 @@ const LABEL_COLOURS: [Colour; 5] =
     [Colour::LightGrey, Colour::Amber, Colour::Teal, Colour::Purple, Colour::Blue];
 /// The evidence has at most this many events of each sort of context, such as restarts or lost messages.
 const CONTEXT_MAX: usize = 12;
+/// The kind of the events for error replies, and how many of them the evidence has.
+const ERROR: &str = "error";
+const ERRORS_MAX: usize = 4;
+/// A message that a host sends this soon after an error reply, in microseconds, is shown with that reply.
+const REACTION_MAX: u64 = 1_000_000;
+/// The first words of error replies in common protocols.
+const ERROR_WORDS: [&str; 8] =
+    ["err", "error", "fail", "failed", "failure", "server_error", "client_error", "unavailable"];
 /// Only this many of the last uses of files are drawn.
 #[cfg(feature = "tokio")]
 const FILE_USES_MAX: usize = 5_000;
@@ -170,8 +178,8 @@ impl Drawing {
     }
 
     /// The interval from the first fault, switch or conflicting operation to the violation, in microseconds. A liveness violation is
-    /// reported long after its cause, so the interval then ends with the faults.
-    fn opening(&self, outcome: &Outcome) -> Option<(u64, u64)> {
+    /// reported long after its cause, so the interval then ends with the faults. `acknowledged` is the result of [`Self::note_errors`].
+    fn opening(&self, outcome: &Outcome, acknowledged: Option<u64>) -> Option<(u64, u64)> {
         // The effect of a race in memory may show much later.
         if let ([only], true) = (&outcome.switches[..], outcome.hits.is_empty())
             && only.place.is_some()
@@ -192,7 +200,8 @@ impl Drawing {
             // A final check fails long after the commands that have caused its failure.
             None if outcome.violation.as_ref().is_some_and(|it| it.oracle == "check") => {
                 let faults = outcome.hits.values().map(|hit| hit.ended.unwrap_or(hit.began));
-                faults.chain(outcome.switches.iter().map(|taken| taken.ended)).max()?
+                let ends = faults.chain(outcome.switches.iter().map(|taken| taken.ended));
+                ends.max()?.max(acknowledged.unwrap_or(0))
             }
             None => self.scene.end,
         };
@@ -210,12 +219,14 @@ impl Drawing {
             .into_iter()
             .for_each(|(at, node, text)| self.event(at, node, "file", &text));
         routine::note_losses(&mut self.scene);
+        let first_fault = outcome.hits.values().map(|hit| hit.began).min();
+        let acknowledged = self.note_errors(first_fault.unwrap_or(outcome.origin_ms * 1_000));
         self.scene.happenings.sort_by_key(|event| event.at);
         let is_unplaceable = |operation: &&Asked| operation.role == Some(eraft_checker::Role::Unplaceable);
         self.scene.trim(self.operations.iter().find(is_unplaceable).map(|operation| operation.begin));
         page.evidence = self.evidence();
         page.labels_messages = true;
-        page.opening = self.opening(outcome);
+        page.opening = self.opening(outcome, acknowledged);
         page.focus = self
             .cause
             .map(|at| at / 1_000)
@@ -262,11 +273,52 @@ impl Drawing {
         page.render(&self.scene, &self.operations)
     }
 
-    /// Selects the violation, the decisions that contradict each other, and what power losses have undone. Their context is the
-    /// last faults, lost messages, switches with the calls during them, commands, restarts and changes of label before the violation.
-    fn evidence(&self) -> Vec<usize> {
+    /// The time at which the last conflicting operation has returned. Later events are not behind the violation.
+    fn conflict_end(&self) -> u64 {
         let conflicting = self.operations.iter().filter(|operation| operation.role.is_some());
-        let end = conflicting.filter_map(|operation| operation.end).max().unwrap_or(u64::MAX);
+        conflicting.filter_map(|operation| operation.end).max().unwrap_or(u64::MAX)
+    }
+
+    /// Adds events for the last error replies from `since` on. Those come first whose receiver has next sent something other than an
+    /// error to a third host, because that may be a false acknowledgement. Returns the time of the last such message.
+    fn note_errors(&mut self, since: u64) -> Option<u64> {
+        let period = since..=self.conflict_end();
+        let scene = &self.scene;
+        let text = |flight: &Flight| {
+            let text = scene.texts.word(flight.text);
+            text.rsplit_once(" [port ").map_or(text, |(text, _)| text)
+        };
+        let mut sent: Vec<&Flight> = scene.flights.iter().filter(|flight| text(flight) != "RST").collect();
+        sent.sort_by_key(|flight| (flight.from, flight.sent));
+        let reaction = |error: &Flight| {
+            let next = *sent.get(sent.partition_point(|it| (it.from, it.sent) < (error.to, error.ended)))?;
+            let is_reaction = next.from == error.to && next.sent <= error.ended + REACTION_MAX;
+            (is_reaction && next.to != error.from && !is_error(text(next))).then_some(next)
+        };
+        let arrived = |it: &&Flight| scene.kinds.word(it.fate) == "delivered" && period.contains(&it.ended);
+        let errors = scene.flights.iter().filter(arrived).filter(|flight| is_error(text(flight)));
+        let mut errors: Vec<_> = errors.map(|error| (error, reaction(error))).collect();
+        errors.sort_by_key(|(error, next)| std::cmp::Reverse((next.is_some(), error.ended)));
+        errors.truncate(ERRORS_MAX);
+        let acknowledged = errors.first().and_then(|(_, next)| Some(next.as_ref()?.ended));
+        let brief = |flight: &Flight| text(flight).chars().take(100).collect::<String>();
+        let describe = |(error, next): (&Flight, Option<&Flight>)| {
+            let mut text = format!("receives from {}: {}", scene.lanes.word(error.from), brief(error));
+            text.extend(
+                next.map(|next| format!("; then sends to {}: {}", scene.lanes.word(next.to), brief(next))),
+            );
+            (error.ended, scene.lanes.word(error.to).to_owned(), text)
+        };
+        for (at, lane, text) in errors.into_iter().map(describe).collect::<Vec<_>>() {
+            self.scene.happened(at, &lane, ERROR, &text, 0, (0, 0));
+        }
+        acknowledged
+    }
+
+    /// Selects the violation, the decisions that contradict each other, and what power losses have undone. Their context is the
+    /// last faults, lost messages, error replies, switches with the calls during them, commands, restarts and changes of label before the violation.
+    fn evidence(&self) -> Vec<usize> {
+        let end = self.conflict_end();
         let (mut evidence, mut context) = (Vec::new(), [0; 5]);
         for (place, event) in self.scene.happenings.iter().enumerate().rev() {
             let mut is_recent = |sort: usize| {
@@ -274,7 +326,7 @@ impl Drawing {
                 event.at <= end && context[sort] <= CONTEXT_MAX
             };
             let is_evidence = match self.scene.kinds.word(event.kind) {
-                "violation" | "lost" => true,
+                "violation" | "lost" | ERROR => true,
                 "decided" => self.disputed == Some(event.indexes.0),
                 "label" | "down" | "up" | "action" if event.at > 0 => is_recent(0),
                 "fault" | "call" => is_recent(1),
@@ -287,6 +339,18 @@ impl Drawing {
         }
         evidence.reverse();
         evidence
+    }
+}
+
+/// Whether a message reports an error by its first word, by an HTTP status of 5xx, or by a JSON member `error`.
+fn is_error(text: &str) -> bool {
+    let kind = message_kind(text).to_lowercase();
+    let is_status = |word: &str| word.parse().is_ok_and(|status: u16| (500..600).contains(&status));
+    let is_set = |value: &str| !["null", "false", "0", "\"\""].iter().any(|none| value.starts_with(none));
+    match text.split_once("\"error\":") {
+        Some((_, value)) => is_set(value.trim_start()),
+        None if kind == "http" => text.split(' ').nth(1).is_some_and(is_status),
+        None => ERROR_WORDS.contains(&kind.as_str()),
     }
 }
 
@@ -310,5 +374,39 @@ mod tests {
         let text = |place: usize| drawing.scene.texts.word(drawing.scene.happenings[place].text);
         let texts: Vec<&str> = drawing.evidence().into_iter().map(text).collect();
         assert_eq!(texts, ["partition n1", "loses 1 message to n2, beginning with: RPUSH 1 3"]);
+    }
+
+    #[test]
+    fn evidence_keeps_the_error_reply_before_an_acknowledgement_among_later_errors() {
+        let mut drawing = Drawing::new(&crate::generation::swarm::plan(&Config::example(), |_, _| None, 0));
+        let mut send = |ms: u64, from, to, text| {
+            drawing.message((ms * 1_000_000, (ms + 1) * 1_000_000), from, to, "delivered", text);
+        };
+        send(0, "store", "api", "error starting");
+        send(2, "api", "user", "ok");
+        send(20, "store", "api", "error expired [port 1 → 2]");
+        send(21, "api", "store", "RST [port 2 → 1]");
+        send(22, "api", "user", "ok [port 3 → 4]");
+        for ms in [30, 40, 50, 60] {
+            send(ms, "store", "api", "error busy");
+            send(ms + 2, "api", "user", "HTTP/1.1 503 Service Unavailable");
+        }
+        assert_eq!(drawing.note_errors(10_000), Some(23_000));
+        let text = |place: usize| drawing.scene.texts.word(drawing.scene.happenings[place].text);
+        let texts: Vec<&str> = drawing.evidence().into_iter().map(text).collect();
+        assert_eq!(texts.len(), ERRORS_MAX);
+        let followed: Vec<&str> = texts.into_iter().filter(|text| text.contains("then sends")).collect();
+        assert_eq!(followed, ["receives from store: error expired; then sends to user: ok"]);
+    }
+
+    #[test]
+    fn is_error_takes_replies_and_no_message_that_only_has_the_word() {
+        for text in ["-ERR no space", "ERROR: aborted", "HTTP/1.1 500 Oops", r#"{"id":1,"error": "expired"}"#]
+        {
+            assert!(is_error(text), "{text}");
+        }
+        for text in ["put error 500", "HTTP/1.1 404 Not Found", "GET /error HTTP/1.1", r#"{"error":null}"#] {
+            assert!(!is_error(text), "{text}");
+        }
     }
 }

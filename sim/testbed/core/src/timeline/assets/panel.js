@@ -69,7 +69,7 @@ function fillPanels(data, things, select) {
   const outage = things.findLast((thing) => thing.family === 'faults' && Math.min(thing.end, failure?.end) - thing.begin >= OUTAGE_MICROS);
   const interrupted = said.filter((thing) => thing.end <= outage?.begin).slice(-LAST_LISTED / 2);
   const listed = said.filter((thing, place) => place >= said.length - LAST_LISTED || interrupted.includes(thing));
-  byId('messages').replaceChildren(...listed.map((thing) => link(thing, `${seconds(thing.end)}${delay(thing)} ${route(thing)}: ${brief(thing.text)}`)));
+  byId('messages').replaceChildren(...listed.reverse().map((thing) => link(thing, `${seconds(thing.end)}${delay(thing)} ${route(thing)}: ${brief(thing.text)}`)));
   byId('talk').hidden = said.length === 0;
   const used = things.filter((thing) => thing.kind === 'file' && thing.end <= failure?.end);
   byId('files').replaceChildren(...used.slice(-LAST_LISTED).map((thing) => link(thing, `${seconds(thing.begin)} ${route(thing)}: ${thing.text}`)));
