@@ -125,7 +125,9 @@ impl<W: Workload> History<W> {
         ret: impl Fn(&W::Op, &W::Ret) -> R,
     ) -> Checked {
         let history = kind(model, self.converted(op, ret));
-        let (report, intervals) = history.check_mixed(&options(), &|report| self.needs_intervals(report));
+        let (report, intervals) = eraft_checker::internal::check_mixed(&history, &options(), &|report| {
+            self.needs_intervals(report)
+        });
         Checked { findings: Findings::Linearizability(report), intervals }
     }
 

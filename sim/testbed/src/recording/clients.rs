@@ -349,13 +349,12 @@ impl<W: Workload> Clients<W> {
                     let sentences = proof.chain(names).collect::<Vec<_>>().join("; ");
                     ("isolation", format!("{anomaly} ({definition}): {sentences}"), false)
                 }
-                None if report.verdict == transactions::Verdict::Valid || report.dependencies == 0 => {
-                    if !report.unproved.is_empty() {
-                        let text = "no anomaly was found, but the isolation level is not proved";
-                        observer.warn(Id::Unproved.with(text));
-                    }
-                    return;
+                // Such runs are common, so the campaign counts them in one line.
+                None if report.is_unproved() => {
+                    let text = "no anomaly was found, but the isolation level is not proved";
+                    return observer.warn(Id::Unproved.with(text));
                 }
+                None if report.verdict == transactions::Verdict::Valid || report.dependencies == 0 => return,
                 None => ("isolation", report.reason.clone(), true),
             },
             Findings::Malformed(Some(id), error) => {
