@@ -7,8 +7,8 @@ use crate::history::{History, Operation, Position};
 use crate::model::{Class, Model};
 use crate::picture::Caption;
 use crate::picture::order::Partition;
+use crate::picture::start::Start;
 use crate::picture::text::Texts;
-use crate::picture::wording::Wording;
 use crate::report::{Evidence, Report};
 use crate::sorted::by_rank;
 
@@ -27,11 +27,9 @@ pub(crate) struct Columns {
     /// The partition of the core.
     #[serde(skip)]
     pub(crate) partition: Option<usize>,
-    /// The reason of the report, in the page's wording.
+    /// The reason of the report, with times from the start of the history.
     #[serde(skip)]
     pub(crate) reason: Option<String>,
-    /// The places of the reads that have given the initial value of their key.
-    pub(crate) first_reads: Vec<usize>,
     processes: Vec<String>,
     /// The file of each process; empty unless the history was merged from several files.
     files: Vec<String>,
@@ -85,8 +83,11 @@ pub(crate) fn columns<M: Model>(
     caption: &Caption,
 ) -> Columns {
     let operations = &history.operations;
-    let wording = Wording::new(model, history);
-    let spans: Vec<_> = (0..operations.len()).map(|place| wording.span(place)).collect();
+    let start = Start::of(history);
+    let span = |it: &Operation<M::Op, M::Ret>| {
+        (start.relative(it.invoked), it.returned().map(|at| start.relative(at)))
+    };
+    let spans: Vec<_> = operations.iter().map(span).collect();
     let mut key = vec![0; operations.len()];
     let mut order = Vec::new();
     for (place, partition) in partitions.iter().enumerate() {
@@ -97,7 +98,11 @@ pub(crate) fn columns<M: Model>(
     let mut texts = Texts::default();
     for (number, operation) in operations.iter().enumerate() {
         let class = model.class(&operation.op, operation.ret()) != Class::ReadOnly;
-        texts.operation(&wording.text(number), class, &partitions[key[number]].name);
+        texts.operation(
+            &model.describe(&operation.op, operation.ret()),
+            class,
+            &partitions[key[number]].name,
+        );
     }
     let initial = model.describe_state(&model.init());
     for partition in partitions {
@@ -127,8 +132,7 @@ pub(crate) fn columns<M: Model>(
     Columns {
         core: report.core.iter().map(place).collect(),
         partition: guilty,
-        reason: report.reason.as_deref().map(|reason| wording.reason(reason)),
-        first_reads: wording.first_reads(),
+        reason: report.reason.as_deref().map(|reason| start.reason(reason)),
         files,
         process: operations.iter().map(|operation| rank(operation.process)).collect(),
         processes: processes.iter().map(u64::to_string).collect(),

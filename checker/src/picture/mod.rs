@@ -16,8 +16,8 @@ mod intervals;
 pub(crate) mod isolation;
 mod order;
 mod page;
+mod start;
 mod text;
-mod wording;
 
 use std::collections::BTreeMap;
 

@@ -74,7 +74,7 @@ fn history(report: &Report, columns: &Columns, isolation: Option<&Value>) -> Str
         "verdict": report.verdict,
         "operations": report.operations,
         "unknown": report.unknown,
-        "failed": report.failed.saturating_sub(columns.first_reads.len()),
+        "failed": report.failed,
         "partition": columns.partition,
         "states": report.states,
         "core": core,

@@ -346,9 +346,9 @@ fn operation_labels_match_the_model_descriptions() {
     );
 }
 
-/// The lines of a `kv` history with `header` in which each operation takes 1 ms. The first starts `from_ms` after a date in 2027.
-fn log(header: &str, from_ms: u64, operations: &[(u64, String, &str)]) -> String {
-    let mut text = format!("{{\"format\":\"eraft-history\",\"version\":1,\"model\":\"kv\"{header}}}\n");
+/// The lines of a `kv` history in which each operation takes 1 ms. The first starts `from_ms` after a date in 2027.
+fn log(from_ms: u64, operations: &[(u64, String, &str)]) -> String {
+    let mut text = "{\"format\":\"eraft-history\",\"version\":1,\"model\":\"kv\"}\n".to_owned();
     for (number, (process, request, result)) in (0..).zip(operations) {
         let time = (1_799_433_096_854 + from_ms + 2 * number) * 1_000_000_u64;
         text += &format!(
@@ -367,9 +367,7 @@ fn put(process: u64, f: &str, value: &str) -> (u64, String, &'static str) {
     (process, format!(r#""f":"{f}","value":"{value}""#), "")
 }
 
-const OLD: &str = r#","value":"old""#;
 const MISSING: &str = r#","value":null"#;
-const FROM_READS: &str = r#","initial_from_reads":true"#;
 
 fn reason(page: &str) -> String {
     between(page, "class=\"reason\">", "</p>").replace("&quot;", "'").replace("&gt;", ">")
@@ -377,7 +375,7 @@ fn reason(page: &str) -> String {
 
 #[test]
 fn page_counts_times_from_the_start_of_the_history() {
-    let page = page(&log("", 0, &[put(1, "put", "1799433096856.000 ms"), get(2, MISSING)]), "a.jsonl");
+    let page = page(&log(0, &[put(1, "put", "1799433096856.000 ms"), get(2, MISSING)]), "a.jsonl");
     let reason = reason(&page);
     assert!(
         reason.contains("lines 2-3, 0.000-1.000 ms") && reason.contains("lines 4-5, 2.000-3.000 ms"),
@@ -388,30 +386,10 @@ fn page_counts_times_from_the_start_of_the_history() {
 }
 
 #[test]
-fn page_shows_a_first_read_as_a_read_and_a_put_as_a_put() {
-    let read = page(&log(FROM_READS, 0, &[get(1, OLD), put(1, "put", "new"), get(2, OLD)]), "a.jsonl");
-    let said = reason(&read);
-    assert!(
-        said.contains("get 'k' -> 'old' (the initial value; process 1, lines 2-3, 0.000-1.000 ms)"),
-        "{said}"
-    );
-    assert!(!said.contains("put 'k' 'old'") && said.contains("put 'k' 'new'"), "{said}");
-    assert_eq!(
-        (&columns(&read)["first_reads"], &data(&read)["failed"]),
-        (&serde_json::json!([0]), &0.into())
-    );
-
-    let operations = [get(1, MISSING), put(1, "put", "old"), put(1, "put", "new"), get(2, OLD)];
-    let written = page(&log(FROM_READS, 0, &operations), "a.jsonl");
-    assert!(reason(&written).contains("put 'k' 'old'"), "{}", reason(&written));
-    assert_eq!(columns(&written)["first_reads"], serde_json::json!([]));
-}
-
-#[test]
 fn page_names_the_file_of_each_process_if_there_are_several() {
     let directory = tempfile::tempdir().unwrap();
-    std::fs::write(directory.path().join("a.jsonl"), log("", 0, &[put(1, "put", "new")])).unwrap();
-    std::fs::write(directory.path().join("b.jsonl"), log("", 9, &[get(1, MISSING)])).unwrap();
+    std::fs::write(directory.path().join("a.jsonl"), log(0, &[put(1, "put", "new")])).unwrap();
+    std::fs::write(directory.path().join("b.jsonl"), log(9, &[get(1, MISSING)])).unwrap();
     let files = |logs: &[&str]| {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_eraft-check"));
         command.current_dir(&directory).args(["--order-by-time", "--html", "page.html"]).args(logs);
@@ -428,7 +406,7 @@ fn page_opens_with_labels_on_the_impossible_result_and_the_latest_conflict() {
     let mut operations: Vec<_> = (0..20).map(|number| put(1, "put", &format!("session-{number}"))).collect();
     operations.push(get(2, MISSING));
     let options = Options::default();
-    let history = read_history(log("", 0, &operations).as_bytes(), Format::Auto, None).unwrap();
+    let history = read_history(log(0, &operations).as_bytes(), Format::Auto, None).unwrap();
     let mut report = history.check(&options);
     // Evidence that was not minimized has every write, in the order of the history.
     let write = report.core[1].clone();

@@ -34,7 +34,7 @@ async function load() {
     endLine: end.map((event, i) => event + ahead[i] + columns.returned_line[i]),
     timed: columns.times.length > 0,
     role: new Map(),
-    files: columns.files, firstReads: new Set(columns.first_reads),
+    files: columns.files,
   };
   if (!history.isolation) history.core.sort(byRelevance(history));
   history.core.forEach((member) => {
@@ -85,7 +85,7 @@ function readTexts(history, { texts, keys, key }) {
       mine.push(word);
       return word;
     }));
-    history.changes.push(shape % 2 === 1 && !history.firstReads.has(i));
+    history.changes.push(shape % 2 === 1);
     own.push(mine);
   });
   return own;

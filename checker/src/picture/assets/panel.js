@@ -14,8 +14,6 @@ function element(name, className, ...children) {
   return made;
 }
 
-const FIRST_READ = 'first read, taken as the initial value';
-
 // The process of an operation, and its file and line as far as they are known.
 function origin(history, i) {
   const line = history.startLine[i] > 0 && `line ${history.startLine[i].toLocaleString('en')}`;
@@ -34,9 +32,7 @@ function describe(history, i) {
     const from = instant(history.startTime[i]);
     pairs.push(['time', returned ? `${from} – ${instant(history.endTime[i])} (took ${duration(history.endTime[i] - history.startTime[i])})` : `${from} – never returned`]);
   }
-  if (history.firstReads.has(i)) {
-    pairs.push(['position', FIRST_READ]);
-  } else if (history.rank[i] >= 0) {
+  if (history.rank[i] >= 0) {
     pairs.push(['state before', history.before[i]], ['state after', history.after[i]]);
     pairs.push(['position', `${(history.rank[i] + 1).toLocaleString('en')} in the linearization of ${history.keys[history.key[i]]}`]);
   } else if (role === 'unplaceable') {
@@ -91,8 +87,7 @@ function fillPanel(history, select) {
       button.append(element('span', 'code', text));
       button.disabled = true;
     } else {
-      const part = history.firstReads.has(operation) ? FIRST_READ : ROLES[role] ?? role;
-      button.append(element('span', 'code', history.text[operation]), element('small', '', `${origin(history, operation)} · ${part}`));
+      button.append(element('span', 'code', history.text[operation]), element('small', '', `${origin(history, operation)} · ${ROLES[role] ?? role}`));
       button.addEventListener('click', () => select(operation, true));
     }
     list.append(element('li', '', button));
