@@ -188,15 +188,7 @@ fn execute(command: Command, simulate: Simulate, out: &mut impl Write) -> Result
 
 /// Returns the exit code of a command with these verdicts. A violation outweighs what the command could not check.
 fn exit_code(verdicts: impl IntoIterator<Item = Verdict>) -> u8 {
-    let mut code = 0;
-    for verdict in verdicts {
-        match verdict {
-            Verdict::Pass => {}
-            Verdict::Fail => return 1,
-            Verdict::Undecided | Verdict::Vacuous => code = 5,
-        }
-    }
-    code
+    verdicts.into_iter().map(Verdict::exit_code).filter(|code| *code != 0).min().unwrap_or(0)
 }
 
 /// Returns the requested number of threads, or the number of CPUs.

@@ -113,8 +113,8 @@ pub fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failur
         match verdict {
             Verdict::Pass => {}
             // Another scheduler may still find a violation.
-            Verdict::Undecided => code = verdict.exit_code(),
-            Verdict::Fail | Verdict::Vacuous => return Ok(verdict.exit_code()),
+            Verdict::Undecided | Verdict::Vacuous => code = verdict.exit_code(),
+            Verdict::Fail => return Ok(verdict.exit_code()),
         }
     }
     Ok(code)

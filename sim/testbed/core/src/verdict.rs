@@ -34,8 +34,8 @@ impl Verdict {
     pub fn exit_code(self) -> u8 {
         match self {
             Verdict::Pass => 0,
-            Verdict::Fail | Verdict::Vacuous => 1,
-            Verdict::Undecided => 5,
+            Verdict::Fail => 1,
+            Verdict::Undecided | Verdict::Vacuous => 5,
         }
     }
 }
