@@ -166,7 +166,7 @@ fn reply(request: &Request, completion: Completion) -> Result<Reply, &'static st
     }
 }
 
-/// Reads what the clients of release 0.1.9 record. They mark expiring values without their deadlines. They complete an acknowledged
+/// Reads what the clients of release 0.1.8 record. They mark expiring values without their deadlines. They complete an acknowledged
 /// write with the application's idempotency key, and a lock that was not acquired, by an `info` without an `error`.
 fn read_expiring<R: BufRead>(lines: &mut Lines<R>) -> Result<Calls, Malformed> {
     let mut pending: BTreeMap<u64, (usize, Option<std::borrow::Cow<'static, str>>)> = BTreeMap::new();
