@@ -187,7 +187,7 @@ impl Launch {
             run.quote_last_attempt(host)
         );
         let fix = if host < run.shared.nodes.len() {
-            "if something does, set `restart` to \"always\" for this host"
+            "if something does, set `restart` to \"on-failure\" for this host"
         } else {
             "a client should print an `info` result and continue"
         };
