@@ -11,13 +11,15 @@ use crate::warnings::Id;
 /// `EX_TEMPFAIL` of sysexits.h.
 const GIVING_UP_STATUS: i32 = 75;
 /// What common tools print if a server is unavailable. An edit proposes these; they apply only once a test lists them.
-const USUAL_TEXTS: [&str; 7] = [
+const USUAL_TEXTS: [&str; 9] = [
     "timed out",
     "connection refused",
     "connection reset",
     "failed to connect",
+    "could not resolve",
     "empty reply",
     "error: 502",
+    "error: 503",
     "error: 504",
 ];
 
