@@ -210,7 +210,7 @@ fn read_expiring<R: BufRead>(lines: &mut Lines<R>) -> Result<Calls, Malformed> {
 
 /// Converts operations of a `kv` model. Both functions also get the line of the event.
 fn converted<O>(
-    history: crate::History<O, KvRet>,
+    history: crate::history::History<O, KvRet>,
     request: impl Fn(O, usize) -> Request,
     result: impl Fn(KvRet, usize) -> Executed,
 ) -> Calls {

@@ -5,7 +5,7 @@
 use easy_ext::ext;
 use futures_util::future::join_all;
 
-use crate::internal::*;
+use crate::ctrler::ControllerExt;
 use crate::{Addresses, Client, ClientOptions, Found, Outcome, Refused, Which, named_members};
 use eraft_base::types::{ConfigNum, GroupId};
 use eraft_machine::ctrler::{Change, Config, Placement, parse_change};

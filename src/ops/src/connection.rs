@@ -13,11 +13,9 @@ use eraft_client::internal::*;
 use eraft_client::{Client, ClientOptions, Endpoints, Found, Which};
 use eraft_env::trace::TraceId;
 use eraft_env::{BoxFuture, Env};
-use futures_util::future::try_join_all;
 
 use crate::Cluster;
 use crate::error::{Error, outcome};
-use crate::foreign::check_listed;
 
 /// The name of a cluster whose nodes were started without one.
 pub const DEFAULT_CLUSTER_ID: &str = "eraft";
@@ -104,14 +102,6 @@ impl Connection {
             client.assign_cluster(self.cluster_uid);
         }
         client
-    }
-
-    /// Returns the Raft groups of the cluster: the controllers followed by the joined groups, or the only group.
-    pub async fn groups(&self) -> Result<Vec<Cluster>, Error> {
-        let groups = self.listed_groups().await?;
-        let joined = groups.iter().skip(1);
-        try_join_all(joined.map(|group| check_listed(self, group.nodes().into_values().collect()))).await?;
-        Ok(groups)
     }
 
     /// Like [`Self::groups`], but asks only the controllers. The joined groups may therefore belong to another cluster.

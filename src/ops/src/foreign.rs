@@ -14,9 +14,10 @@ use eraft_env::Env;
 use eraft_env::names::{one_dialable, written};
 use eraft_node::replica::cluster_name;
 use eraft_proto::admin::Status;
-use futures_util::future::{join, join_all};
+use futures_util::future::{join, join_all, try_join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 
+use crate::Cluster;
 use crate::Connection;
 use crate::error::{Error, ErrorKind};
 use crate::rpc::{ANSWER_MAX, ask};
@@ -136,6 +137,14 @@ pub async fn check_listed(connection: &Connection, nodes: Vec<SocketAddr>) -> Re
 }
 
 impl Connection {
+    /// Returns the Raft groups of the cluster: the controllers followed by the joined groups, or the only group.
+    pub async fn groups(&self) -> Result<Vec<Cluster>, Error> {
+        let groups = self.listed_groups().await?;
+        let joined = groups.iter().skip(1);
+        try_join_all(joined.map(|group| check_listed(self, group.nodes().into_values().collect()))).await?;
+        Ok(groups)
+    }
+
     async fn first_answer(&self, nodes: &[SocketAddr]) -> Option<(SocketAddr, Status)> {
         let within = ANSWER_MAX.min(self.timeout);
         let ask = |&node| async move { Some((node, ask(node, within, &self.surroundings).await.ok()?)) };

@@ -11,9 +11,9 @@ use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use tokio::sync::oneshot;
 
+use super::internal::*;
 use super::{CallOptions, Committed, ETag, Error, Item, Store, Transaction};
 use crate::ErrorCode;
-use crate::internal::*;
 use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;
 use eraft_base::types::ShardId;

@@ -16,10 +16,10 @@ use futures_util::future::{Join, Ready, join, ready};
 use futures_util::stream::{self, BoxStream, FuturesUnordered, Stream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 
+use super::internal::*;
 use super::polls::{SharedPoll, send};
 use super::{CallOptions, Error, IntoBytes, Store};
 use crate::ErrorCode;
-use crate::internal::*;
 use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;
 use eraft_machine::kv::change_hash;

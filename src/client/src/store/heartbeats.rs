@@ -7,8 +7,8 @@ use futures_util::future::{join_all, try_join_all};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::commit::locked;
+use super::internal::*;
 use super::{Error, Store, steps};
-use crate::internal::*;
 use eraft_base::mutants::mutate;
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;

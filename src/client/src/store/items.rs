@@ -5,9 +5,9 @@ use easy_ext::ext;
 use futures_util::{Stream, TryStreamExt as _};
 use prost::Message as _;
 
+use super::internal::*;
 use super::streams::pairs;
 use super::{CallOptions, Error, IntoBytes, Item, Store};
-use crate::internal::*;
 use crate::{ErrorCode, Page};
 use eraft_proto::txn::{self as pb, Form};
 

@@ -10,10 +10,10 @@ use easy_ext::ext;
 use futures_util::future::join_all;
 
 use super::commit::check_failure;
+use super::internal::*;
 use super::transaction::ttl_ms;
 use super::{CallOptions, Error, Store};
 use crate::ErrorCode;
-use crate::internal::*;
 use eraft_base::types::ShardId;
 use eraft_env::park;
 use eraft_env::permissions::Permissions;

@@ -11,9 +11,9 @@ use tokio::task::AbortHandle;
 
 use super::commit::check_failure;
 use super::feeds::POLL;
+use super::internal::*;
 use super::{CallOptions, Compare, Error, IntoBytes, LeaseId, Op, Store, Transaction, steps};
 use crate::ErrorCode;
-use crate::internal::*;
 use eraft_env::park;
 use eraft_env::timers::Moment;
 use eraft_proto::txn::{self as pb, step::Kind};

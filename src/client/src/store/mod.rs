@@ -29,10 +29,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use easy_ext::ext;
 
+use self::internal::*;
 pub use crate::context::CallOptions;
 pub use crate::error::Error;
 use crate::group::read_operation;
-use crate::internal::*;
 use crate::session::Session;
 use crate::session::{Request, Router as _};
 use crate::{CLOSE_MS, Client, Outcome, Page, Refused, Target, own, unexpected};

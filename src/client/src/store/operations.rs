@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
+use super::internal::*;
 use super::{CallOptions, ETag, Error, IntoBytes, Store, Written};
-use crate::internal::*;
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::{self as pb, WriteKind};
 

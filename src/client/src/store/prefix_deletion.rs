@@ -11,8 +11,8 @@ use easy_ext::ext;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
+use super::internal::*;
 use super::{CallOptions, Error, IntoBytes, Op, Store, Transaction};
-use crate::internal::*;
 use crate::session::{Request, Router as _};
 use crate::{ErrorCode, Page};
 use eraft_base::limits::Limit;

@@ -11,8 +11,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::internal::*;
 use super::{Error, Store};
-use crate::internal::*;
 use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;
 use eraft_env::permissions::Access;

@@ -7,8 +7,8 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, Stream, StreamExt as _};
 
+use super::internal::*;
 use super::{CallOptions, Error, IntoBytes, Store};
-use crate::internal::*;
 use eraft_base::limits::Limit;
 use eraft_proto::txn::Form;
 

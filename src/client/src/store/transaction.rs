@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use easy_ext::ext;
 
+use super::internal::*;
 use super::{CallOptions, ETag, Error, IntoBytes, LeaseId, Store};
-use crate::internal::*;
 use crate::own;
 use eraft_env::caller::Scope;
 use eraft_proto::txn::{self as pb, Action, compare::Expected};

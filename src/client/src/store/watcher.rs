@@ -7,9 +7,9 @@ use bytes::Bytes;
 use futures_util::Stream;
 
 use super::feeds::{SILENCE_MAX, Subscription};
+use super::internal::*;
 use super::{CallOptions, Error, Store};
 use crate::ErrorCode;
-use crate::internal::*;
 use eraft_env::park;
 use eraft_env::timers::Moment;
 
