@@ -83,7 +83,8 @@ impl Declarations {
     /// The edit that decides the failure of a command with this `output`.
     pub fn edit(&self, id: Id, output: &Tail) -> String {
         let in_flight = format!(
-            "set {} if the checks and workloads accept writes that were not acknowledged, and otherwise to `false`",
+            "set {} if the checks and workloads accept writes that were not acknowledged; otherwise change them to accept \
+             those, and only if that is impossible set it to `false`, which misses bugs that need a request in flight",
             self.setting("in_flight", "true")
         );
         let (doubt, edit) = if id == Id::UnknownOutcome {
