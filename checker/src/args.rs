@@ -10,11 +10,11 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{
     ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum, ValueHint, value_parser,
 };
+use eraft_checker::internal::STEPS_MAX_DEFAULT;
 use eraft_checker::internal::generate::Shape;
 use eraft_checker::internal::text::escaped;
-use eraft_checker::internal::{STEPS_MAX_DEFAULT, TIME_IS_UP};
 use eraft_checker::transactions::Consistency;
-use eraft_checker::{Format, ModelKind, OnlineOptions, Options, Source, Value};
+use eraft_checker::{Format, Limit, ModelKind, OnlineOptions, Options, Source, Value};
 
 const EXAMPLES: &str = "\
 Check a Jepsen history:
@@ -316,18 +316,22 @@ impl Args {
         }
     }
 
-    /// Suggests how to decide a history that has reached a limit for `reason`.
-    pub fn remedy(&self, reason: &str) -> String {
-        let option = if reason.contains(TIME_IS_UP) {
-            format!("--timeout {}s", (self.timeout.as_secs() + 1).saturating_mul(MORE_TIME))
-        } else if reason.contains("the memory limit") {
-            format!("--memory {}MiB", (self.memory >> 20).max(1).saturating_mul(MORE_MEMORY))
-        } else if let Some(steps) = self.steps.filter(|_| reason.contains("the step limit")) {
-            format!("--steps {}, or omit --steps", steps.saturating_mul(MORE_STEPS))
-        } else if self.follow && !reason.contains("check the complete history") {
-            return "; check the complete history, without --follow".to_owned();
-        } else {
-            return String::new();
+    /// Suggests how to decide a history that has reached `limit`.
+    pub fn remedy(&self, limit: Option<Limit>) -> String {
+        let option = match (limit, self.steps) {
+            (Some(Limit::Time), _) => {
+                format!("--timeout {}s", (self.timeout.as_secs() + 1).saturating_mul(MORE_TIME))
+            }
+            (Some(Limit::Memory), _) => {
+                format!("--memory {}MiB", (self.memory >> 20).max(1).saturating_mul(MORE_MEMORY))
+            }
+            (Some(Limit::Steps), Some(steps)) => {
+                format!("--steps {}, or omit --steps", steps.saturating_mul(MORE_STEPS))
+            }
+            (Some(_), _) if self.follow => {
+                return "; check the complete history, without --follow".to_owned();
+            }
+            _ => return String::new(),
         };
         format!("; retry with a higher limit: {option}")
     }

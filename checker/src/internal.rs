@@ -8,11 +8,10 @@ use crate::read::Source;
 use crate::read::lines::Malformed;
 use crate::report::Report;
 
-pub use crate::check::{Engine, STEPS_MAX_DEFAULT, TIME_IS_UP, check_by};
+pub use crate::check::{Engine, STEPS_MAX_DEFAULT, check_by};
 pub use crate::picture::html;
 pub use crate::private::create_private;
 pub use crate::read::check_mixed;
-pub use crate::read::lines::EMPTY_INPUT;
 #[cfg(feature = "cli")]
 pub use crate::read::merge;
 pub use crate::recorder::cargo_test_profile;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use eraft_checker::internal::merge::{self, Merge, MergeError, Merged};
-use eraft_checker::internal::{self, EMPTY_INPUT, NO_OPERATIONS, Survey, Times};
+use eraft_checker::internal::{self, NO_OPERATIONS, Survey, Times};
 use eraft_checker::{Format, Malformed, Recording, Report, Verdict, transactions};
 
 use crate::args::Args;
@@ -35,11 +35,16 @@ fn conclude(name: &str, mut outcome: Outcome, unchecked: Option<&str>, args: &Ar
             outcome.withhold(reason.to_owned());
             allowed_by = allow_empty;
         }
-        (Outcome::Linearizability(Report { verdict: Verdict::Undecided, reason: Some(reason), .. }), _) => {
-            reason.push_str(&args.remedy(reason));
+        (
+            Outcome::Linearizability(Report {
+                verdict: Verdict::Undecided, reason: Some(reason), limit, ..
+            }),
+            _,
+        ) => {
+            reason.push_str(&args.remedy(*limit));
         }
         (Outcome::Isolation(report), _) if report.is_unproved() => {
-            report.reason.push_str(&args.remedy(&report.reason));
+            report.reason.push_str(&args.remedy(report.limit));
             allowed_by = (args.allow_unproved && !args.require_proof).then_some("--allow-unproved");
         }
         (Outcome::Isolation(report), _) if report.verdict == transactions::Verdict::Undecided => {
@@ -82,7 +87,7 @@ pub fn by_line(input: &Input, args: &Args) -> Result<ByLine, String> {
     };
     let (outcome, survey, recording) = match read {
         Ok(read) => read,
-        Err(malformed) if malformed.message == EMPTY_INPUT => {
+        Err(malformed) if malformed.is_empty_input() => {
             let survey = Survey { unchecked: Some(NO_OPERATIONS.to_owned()), ..Survey::default() };
             (Outcome::Linearizability(internal::empty_report()), survey, None)
         }

@@ -179,6 +179,6 @@ pub use read::transactions::Recording;
 pub use read::witness::WITNESS_FORMAT;
 pub use read::{AnyHistory, Format, Guess, Source, check_jsonl, follow_jsonl, read_history};
 pub use recorder::{Call, Recorder};
-pub use report::{Evidence, Report, Role, Verdict};
+pub use report::{Evidence, Limit, Report, Role, Verdict};
 pub use value::Value;
 pub use verify::{Flaw, verify};

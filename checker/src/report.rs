@@ -15,8 +15,22 @@ pub enum Verdict {
     Linearizable,
     /// No valid linearization exists.
     Violation,
-    /// The search reached a limit before finding a verdict.
+    /// The search reached a limit, or the history lacks a fact that would decide. [`Report::reason`] says which.
     Undecided,
+}
+
+/// A limit that has left a history undecided.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Limit {
+    /// The timeout.
+    Time,
+    /// The memory limit.
+    Memory,
+    /// The step limit.
+    Steps,
+    /// The number of operations that are pending, or of events that are buffered behind one.
+    Pending,
 }
 
 impl fmt::Display for Verdict {
@@ -130,6 +144,9 @@ pub struct Report {
     pub core: Vec<Evidence>,
     /// Why the verdict is not "linearizable".
     pub reason: Option<String>,
+    /// The limit that has left the history undecided, if any.
+    #[serde(skip)]
+    pub limit: Option<Limit>,
 }
 
 impl Report {
@@ -152,6 +169,7 @@ impl Report {
             states: Vec::new(),
             core: Vec::new(),
             reason: None,
+            limit: None,
         }
     }
 

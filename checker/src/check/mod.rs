@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use rayon::prelude::*;
 use rustc_hash::FxHashMap;
 
+pub use crate::engine::budget::Engine;
 use crate::engine::budget::{Budget, Wanted};
-pub use crate::engine::budget::{Engine, TIME_IS_UP};
 use crate::engine::greedy::Scratch;
 use crate::engine::part::Part;
 use crate::engine::{
@@ -127,15 +127,17 @@ pub fn check_by<M: Model>(
         let key = partitions.key(number);
         key.map_or_else(|| "the whole history".to_owned(), |key| model.describe_key(key))
     };
+    let has_violation = decided.iter().any(|decided| decided.answer.is_violation());
     for Decided { number, answer, .. } in &decided {
-        if let Answer::Undecided(reason) = answer {
+        if let Answer::Undecided(reason, limit) = answer {
             report.verdict = Verdict::Undecided;
+            report.limit = limit.filter(|_| !has_violation);
             report.reason = Some(format!("{} is undecided: {reason}", name(*number)));
             report.partition = Some(name(*number));
             break;
         }
     }
-    if options.verdict_only && decided.iter().any(|decided| decided.answer.is_violation()) {
+    if options.verdict_only && has_violation {
         (report.reason, report.partition, report.verdict) = (None, None, Verdict::Violation);
     } else if let Some((number, found)) = first_violation(model, history, &partitions, decided) {
         let part = partitions.part::<M>(number, &history.operations);
@@ -241,7 +243,7 @@ fn first_violation<'a, M: Model>(
                 }
             }
             Answer::Contradiction(proof) => proofs.push((number, proof)),
-            Answer::Linearizable(_) | Answer::Undecided(_) | Answer::Impossible => {}
+            Answer::Linearizable(_) | Answer::Undecided(..) | Answer::Impossible => {}
         }
     }
     // A partition is only looked at for a contradiction before the first one that is known so far.

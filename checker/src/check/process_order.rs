@@ -30,6 +30,7 @@ pub(crate) fn check<M: Model>(model: &M, history: &HistoryOf<M>, options: &Optio
     }
     report.verdict = Verdict::Linearizable;
     report.reason = None;
+    report.limit = None;
     report.partition = None;
     let partitions = Partitions::new(model, &history.operations);
     for number in 0..partitions.len() {
@@ -46,10 +47,14 @@ pub(crate) fn check<M: Model>(model: &M, history: &HistoryOf<M>, options: &Optio
         let partition = key.map_or_else(|| "the whole history".to_owned(), |key| model.describe_key(key));
         match found {
             Ok(None) => {}
-            Ok(Some(furthest)) => return search.tell(model, &furthest, partition, report),
+            Ok(Some(furthest)) => {
+                report.limit = None;
+                return search.tell(model, &furthest, partition, report);
+            }
             // Another partition may still have a violation.
             Err(limit) if report.verdict == Verdict::Linearizable => {
                 report.verdict = Verdict::Undecided;
+                report.limit = limit.limit();
                 report.reason = Some(format!(
                     "{partition} is undecided: {limit} in the search for an order of the operations that the clocks cannot order"
                 ));

@@ -86,7 +86,7 @@ impl<'a, M: Model> Race<'a, M> {
     fn finish(&self, place: usize, way: usize, (answer, steps): Searched<'a, M>) {
         let mut entrants = self.entrants();
         let is_last = self.rules.until_violation && answer.is_violation();
-        let is_decided = !matches!(answer, Answer::Undecided(_));
+        let is_decided = !matches!(answer, Answer::Undecided(..));
         let entrant = &mut entrants[place];
         entrant.steps += steps;
         let is_first = is_decided && !entrant.is_over.swap(true, Ordering::Relaxed);
@@ -147,7 +147,7 @@ mod tests {
         while !is_over.load(Ordering::Relaxed) {
             thread::yield_now();
         }
-        Answer::Undecided("it was told to end".to_owned())
+        Answer::Undecided("it was told to end".to_owned(), None)
     }
 
     #[test]
@@ -183,14 +183,14 @@ mod tests {
         let begun = Mutex::new(Vec::new());
         let search = |place: usize, engine: Engine, _: Arc<AtomicBool>| {
             begun.lock().push((place, engine));
-            (Found::Undecided(format!("{engine:?}")), 1_u64)
+            (Found::Undecided(format!("{engine:?}"), None), 1_u64)
         };
         let found = decide::<Register>(3, rules(1), &search);
         let in_turn: Vec<_> = WAYS.iter().flat_map(|engine| (0..3).map(|place| (place, *engine))).collect();
         assert_eq!(*begun.lock(), in_turn);
         // The first way is that of a single thread, so its reason is the one to be told.
         for found in found {
-            let Some((Answer::Undecided(reason), steps)) = found else { panic!("nothing was decided") };
+            let Some((Answer::Undecided(reason, _), steps)) = found else { panic!("nothing was decided") };
             assert_eq!((reason.as_str(), steps), ("Portfolio", WAYS.len() as u64));
         }
     }

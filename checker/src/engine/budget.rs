@@ -7,13 +7,10 @@ use std::time::Instant;
 
 use bytesize::ByteSize;
 
-use crate::report::counted;
+use crate::report::{Limit, counted};
 
 /// The clock is read once in this many calls, or steps: some calls account for many.
 const CLOCK_PERIOD: u64 = 1024;
-
-/// The reason given in a report when the search hit [`Options::timeout`](crate::Options::timeout).
-pub const TIME_IS_UP: &str = "the timeout expired";
 
 /// Selects which algorithms may be used. Tests check that the verdict does not depend on the choice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -47,6 +44,18 @@ pub(crate) enum Exhausted {
     Decided,
 }
 
+impl Exhausted {
+    pub(crate) fn limit(self) -> Option<Limit> {
+        match self {
+            Exhausted::Steps(_) => Some(Limit::Steps),
+            Exhausted::Memory(_) => Some(Limit::Memory),
+            Exhausted::Time => Some(Limit::Time),
+            Exhausted::Open { .. } => Some(Limit::Pending),
+            Exhausted::Likely | Exhausted::Decided => None,
+        }
+    }
+}
+
 impl std::fmt::Display for Exhausted {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
@@ -56,7 +65,7 @@ impl std::fmt::Display for Exhausted {
             Exhausted::Memory(bytes_max) => {
                 write!(f, "the memory limit of {} was reached", ByteSize(*bytes_max as u64))
             }
-            Exhausted::Time => f.write_str(TIME_IS_UP),
+            Exhausted::Time => f.write_str("the timeout expired"),
             Exhausted::Open { open_max } => {
                 write!(f, "more than {open_max} operations are pending at the same time")
             }

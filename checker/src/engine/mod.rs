@@ -49,6 +49,7 @@ use crate::engine::search::search;
 use crate::engine::states::WrongHint;
 use crate::history::{Operation, Outcome, Position};
 use crate::model::{Class, Model};
+use crate::report::Limit;
 pub use budget::Engine;
 use found::{Failure, Found};
 
@@ -72,8 +73,8 @@ pub(crate) enum Answer<'a, M: Model> {
     Violation(Violation<'a, M>),
     /// No order explains it. The reason was not asked for.
     Impossible,
-    /// It is undecided, for this reason.
-    Undecided(String),
+    /// It is undecided, for this reason, which may be a limit.
+    Undecided(String, Option<Limit>),
 }
 
 impl<M: Model> Answer<'_, M> {
@@ -142,7 +143,7 @@ pub(crate) fn decide_fast<'a, M: Model>(
     scratch: &mut Scratch,
 ) -> Option<Answer<'a, M>> {
     if let Err(exhausted) = budget.spend(part.len() as u64, part.len() * fast::BYTES_PER_OPERATION) {
-        return Some(Answer::Undecided(exhausted.to_string()));
+        return Some(Answer::Undecided(exhausted.to_string(), exhausted.limit()));
     }
     if budget.engine != Engine::Portfolio {
         return None;
@@ -183,7 +184,7 @@ pub(crate) fn decide_by_search<'a, M: Model>(
     let answer = match attempt(model, part, Hints::Trusted, budget) {
         Ok(answer) => answer,
         Err(WrongHint) => attempt(model, part, Hints::Ignored, budget)
-            .unwrap_or_else(|WrongHint| Answer::Undecided(CONTRADICTORY.to_owned())),
+            .unwrap_or_else(|WrongHint| Answer::Undecided(CONTRADICTORY.to_owned(), None)),
     };
     confirmed(model, part, answer, budget)
 }
@@ -203,11 +204,14 @@ fn confirmed<'a, M: Model>(
     small.engine = budget.engine;
     match attempt(model, part, Hints::Ignored, &mut small) {
         Ok(Answer::Linearizable(order)) => Answer::Linearizable(order),
-        Ok(Answer::Undecided(reason)) => Answer::Undecided(format!(
-            "a violation was found using the model's hints, but could not be confirmed without them: {reason}"
-        )),
+        Ok(Answer::Undecided(reason, limit)) => Answer::Undecided(
+            format!(
+                "a violation was found using the model's hints, but could not be confirmed without them: {reason}"
+            ),
+            limit,
+        ),
         Ok(Answer::Contradiction(_) | Answer::Violation(_) | Answer::Impossible) => answer,
-        Err(WrongHint) => Answer::Undecided(CONTRADICTORY.to_owned()),
+        Err(WrongHint) => Answer::Undecided(CONTRADICTORY.to_owned(), None),
     }
 }
 
@@ -268,7 +272,7 @@ fn search_after<M: Model>(model: &M, part: Part<'_, '_, M>, event: usize) -> Opt
     let mut budget = Budget::new(CONFIRM_STEPS_MAX, usize::MAX, None);
     match decide_by_search(model, part, &mut budget) {
         Answer::Linearizable(order) => witness::replay(model, part, &order).ok().map(Ok),
-        Answer::Undecided(_) => None,
+        Answer::Undecided(..) => None,
         Answer::Contradiction(_) | Answer::Violation(_) | Answer::Impossible => Some(Err(())),
     }
 }
@@ -288,7 +292,7 @@ fn attempt<'a, M: Model>(
         Err(Failure::Exhausted { exhausted, returned }) => {
             let asked = part.iter().filter(|operation| operation.ret().is_some()).count();
             let place = format!("the first {returned} of {asked} completed operations are linearizable");
-            Ok(Answer::Undecided(format!("{exhausted}; {place}")))
+            Ok(Answer::Undecided(format!("{exhausted}; {place}"), exhausted.limit()))
         }
         Err(Failure::WrongHint) => Err(WrongHint),
     }
@@ -366,7 +370,7 @@ pub(crate) fn sharpen<'a, M: Model>(
         let operations = known(event);
         match decide(model, Part::whole(&operations), budget) {
             Answer::Linearizable(order) => Some(Ok(order)),
-            Answer::Undecided(_) => None,
+            Answer::Undecided(..) => None,
             Answer::Contradiction(_) | Answer::Violation(_) | Answer::Impossible => Some(Err(())),
         }
     };

@@ -39,7 +39,7 @@ use crate::engine::breadth::Stop;
 use crate::engine::budget::Budget;
 use crate::history::{Misfit, Operation, Optional, Outcome, Position};
 use crate::model::Model;
-use crate::report::{Report, Verdict};
+use crate::report::{Limit, Report, Verdict};
 use followed::{Followed, Lost};
 
 /// Steps between two probes by default.
@@ -244,6 +244,7 @@ impl<M: Model> Online<M> {
                 &name,
                 "online checking cannot mix operations on the whole object with operations on one key; check the \
                  complete history instead",
+                None,
             );
             self.mixed = true;
         }
@@ -257,9 +258,10 @@ impl<M: Model> Online<M> {
         self.streams.len() - 1
     }
 
-    fn give_up(&mut self, name: &str, reason: &str) {
+    fn give_up(&mut self, name: &str, reason: &str, limit: Option<Limit>) {
         if self.report.verdict == Verdict::Linearizable {
             self.report.verdict = Verdict::Undecided;
+            self.report.limit = limit;
             self.report.partition = Some(name.to_owned());
             self.report.reason = Some(format!("{name} is undecided: {reason}"));
         }
@@ -278,15 +280,16 @@ impl<M: Model> Online<M> {
         self.report.steps += budget.steps;
         let Err(lost) = probed else { return };
         let name = stream.name.clone();
-        let reason = match lost {
-            Lost::Waiting(events) => {
-                format!("{events} events are buffered behind an operation that has not completed")
-            }
-            Lost::Stopped(Stop::Exhausted(exhausted)) => exhausted.to_string(),
+        let (reason, limit) = match lost {
+            Lost::Waiting(events) => (
+                format!("{events} events are buffered behind an operation that has not completed"),
+                Some(Limit::Pending),
+            ),
+            Lost::Stopped(Stop::Exhausted(exhausted)) => (exhausted.to_string(), exhausted.limit()),
             Lost::Stopped(Stop::WrongHint | Stop::Full) => {
-                "the model gave an incorrect hint; check the complete history instead".to_owned()
+                ("the model gave an incorrect hint; check the complete history instead".to_owned(), None)
             }
         };
-        self.give_up(&name, &reason);
+        self.give_up(&name, &reason, limit);
     }
 }

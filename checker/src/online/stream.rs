@@ -351,6 +351,7 @@ impl<M: Model> Impossible<M> {
             .collect();
         report.prefix = Some(self.prefix);
         report.verdict = Verdict::Violation;
+        report.limit = None;
         report.partition = Some(name.to_owned());
     }
 }

@@ -12,7 +12,7 @@ use crate::models::ModelKind;
 use crate::models::controller::SHARDS_DEFAULT;
 use crate::models::event::{balances, is_solvent};
 use crate::read::jsonl::{FORMAT_NAME, FORMAT_VERSION, Probe, column_of, parse};
-use crate::read::lines::{EMPTY_INPUT, Line, Lines, Malformed};
+use crate::read::lines::{Line, Lines, Malformed};
 use crate::read::source::{Source, has_initial_value};
 use crate::value::Value;
 
@@ -91,9 +91,9 @@ pub(crate) fn read_header<R: BufRead>(lines: &mut Lines<R>, source: &Source) -> 
         None => Malformed::new(1, 1, message),
     };
     let no_model = match (&first, &found) {
-        (None, _) => EMPTY_INPUT,
-        (_, None) => NO_HEADER,
-        _ => "the header has no model; specify --model",
+        (None, _) => Malformed::empty(),
+        (_, None) => wrong("", NO_HEADER.to_owned()),
+        _ => wrong("", "the header has no model; specify --model".to_owned()),
     };
     let header = found.unwrap_or_default();
     let model = match (header.model, source.model) {
@@ -102,7 +102,7 @@ pub(crate) fn read_header<R: BufRead>(lines: &mut Lines<R>, source: &Source) -> 
                 format!("the header specifies model {}, but {} was requested", said.name(), asked.name());
             return Err(wrong("model", message));
         }
-        (said, asked) => said.or(asked).ok_or_else(|| wrong("", no_model.to_owned()))?,
+        (said, asked) => said.or(asked).ok_or(no_model)?,
     };
     if header.initial.is_some() && !has_initial_value(model) {
         let message = format!("model {} does not support an initial value", model.name());

@@ -10,8 +10,13 @@ const LINE_BYTES_MAX: usize = 64 << 20;
 /// The size limit of a history, after decompression, in a format whose whole text must be in memory to be parsed.
 pub(crate) const TEXT_BYTES_MAX: usize = 2 << 30;
 
-/// The message for input that has no line, and so no format or model.
-pub const EMPTY_INPUT: &str = "the input is empty; expected a header or events";
+/// The kinds of [`Malformed`] that callers tell apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    Empty,
+    NoHeader,
+    Other,
+}
 
 /// An error in a history file. A malformed history never gets a verdict.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,11 +28,30 @@ pub struct Malformed {
     pub column: usize,
     /// A description of the problem, with control characters escaped.
     pub message: String,
+    pub(crate) cause: Cause,
 }
 
 impl Malformed {
     pub(crate) fn new(line: usize, column: usize, message: impl Into<String>) -> Malformed {
-        Malformed { line, column: column.max(1), message: crate::text::message(&message.into()) }
+        Malformed {
+            line,
+            column: column.max(1),
+            message: crate::text::message(&message.into()),
+            cause: Cause::Other,
+        }
+    }
+
+    /// The error for input that has no line, and so no format or model.
+    pub(crate) fn empty() -> Malformed {
+        Malformed {
+            cause: Cause::Empty,
+            ..Malformed::new(1, 1, "the input is empty; expected a header or events")
+        }
+    }
+
+    /// Whether the only problem is that the input has no line.
+    pub fn is_empty_input(&self) -> bool {
+        self.cause == Cause::Empty
     }
 
     /// The error for a history that passes the size limit of `limit` bytes at `line`.

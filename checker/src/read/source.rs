@@ -25,8 +25,8 @@ use crate::models::set::{Set, WholeSet};
 use crate::online::OnlineOptions;
 use crate::read::accounts::parse_named;
 use crate::read::encoding::decoded;
-use crate::read::header::{NO_HEADER, Subject, read_header};
-use crate::read::lines::{EMPTY_INPUT, Line, Lines, Malformed, TEXT_BYTES_MAX};
+use crate::read::header::{Subject, read_header};
+use crate::read::lines::{Cause, Line, Lines, Malformed, TEXT_BYTES_MAX};
 use crate::read::transactions::first_transaction;
 use crate::read::{AnyHistory, Format, calls, jepsen, jepsen_edn, json, jsonl, porcupine};
 use crate::report::Report;
@@ -123,7 +123,7 @@ impl Source {
             (Some(Ok(read)), _) | (_, Ok(read)) => Ok(read),
             // Report the error of the reader that got further. A missing header is not an error when a model is
             // specified.
-            (Some(Err(wrong)), Err(other)) if wrong.line >= other.line || other.message == NO_HEADER => {
+            (Some(Err(wrong)), Err(other)) if wrong.line >= other.line || other.cause == Cause::NoHeader => {
                 Err(wrong)
             }
             (_, Err(wrong)) => Err(wrong),
@@ -369,7 +369,7 @@ pub(super) fn first_event<R: BufRead, T>(
 
 fn detect<R: BufRead>(lines: &mut Lines<R>) -> Result<Format, Malformed> {
     let Some(first) = lines.peek()?.cloned() else {
-        return Err(Malformed::new(1, 1, EMPTY_INPUT));
+        return Err(Malformed::empty());
     };
     if let Some(format) = other_format(&first.text) {
         return Ok(format);

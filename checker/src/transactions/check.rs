@@ -9,6 +9,7 @@ use super::infer::infer;
 use super::proofs::Proofs;
 use super::report::{Report, Verdict};
 use crate::check::Options;
+use crate::report::Limit;
 
 /// The steps for improving the example of one anomaly are this many, plus one for each edge of the graph.
 const NAMING_STEPS_MIN: u64 = 1 << 20;
@@ -21,8 +22,8 @@ impl History {
     ///
     /// The dependency graph is checked in about linear time, regardless of `options`. [`Options::steps_max`] and
     /// [`Options::memory_bytes_max`] limit each further search, and [`Options::timeout`] limits all of them together. A model
-    /// whose search reaches a limit is listed in [`Report::unproved`], and leaves the verdict undecided. With [`Options::verdict_only`], the report has no
-    /// examples, and only the models that can affect the verdict are searched.
+    /// whose search reaches a limit is listed in [`Report::unproved`], and leaves the verdict undecided. With
+    /// [`Options::verdict_only`], the report has no examples, and only the models that can affect the verdict are searched.
     pub fn check(&self, models: &[Consistency], options: &Options) -> Report {
         let models = if models.is_empty() { &[Consistency::StrictSerializable] } else { models };
         let deadline = options.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
@@ -67,6 +68,7 @@ impl History {
             && models.iter().any(|model| model.forbids(G_SINGLE));
         let (forbidden, allowed): (Vec<Anomaly>, Vec<Anomaly>) =
             found.iter().partition(|one| is_forbidden(**one));
+        let mut limit = None;
         let (verdict, reason) = if !forbidden.is_empty() {
             let broken = listed(select(models, &|model| proofs.is_violated(model)));
             (Verdict::Violation, format!("the history violates {broken}: found {}", listed(&forbidden)))
@@ -77,7 +79,8 @@ impl History {
         } else if unproved.is_empty() {
             (Verdict::Valid, format!("proved that the history satisfies {}", listed(models)))
         } else {
-            let causes: String = unproved.iter().map(|model| self.why_unproved(*model, &proofs)).collect();
+            let causes: String =
+                unproved.iter().map(|model| self.why_unproved(*model, &proofs, &mut limit)).collect();
             (Verdict::Undecided, format!("found no anomaly that violates {}{causes}", listed(models)))
         };
         let explained = forbidden.iter().filter(|_| !options.verdict_only).map(|anomaly| {
@@ -107,6 +110,7 @@ impl History {
             unproved,
             unfinished: select(Consistency::ALL, &|model| proofs.is_unfinished(model)),
             reason,
+            limit,
         }
     }
 
@@ -115,8 +119,8 @@ impl History {
         order == Order::None || self.has_invocations || (order == Order::Process && self.has_processes)
     }
 
-    /// Says why `model` is neither proved nor violated, after a semicolon.
-    fn why_unproved(&self, model: Consistency, proofs: &Proofs<'_>) -> String {
+    /// Says why `model` is neither proved nor violated, after a semicolon. Sets `limit` if that is the cause.
+    fn why_unproved(&self, model: Consistency, proofs: &Proofs<'_>, limit: &mut Option<Limit>) -> String {
         let cause = match (model.proof(), proofs.exhausted) {
             (Proof::Through(stronger), _) if proofs.is_violated(stronger) => {
                 format!(
@@ -124,7 +128,10 @@ impl History {
                      {stronger} to see that anomaly, which may violate {model} too"
                 )
             }
-            (_, Some(limit)) if self.knows(model.order()) => limit.to_string(),
+            (_, Some(exhausted)) if self.knows(model.order()) => {
+                *limit = exhausted.limit();
+                exhausted.to_string()
+            }
             _ => format!(
                 "the history has no invocations, so the order that the model requires is unknown; record them, or pass \
                  --consistency {} if the system does not promise that order",

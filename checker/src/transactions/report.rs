@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::consistency::{Anomaly, Consistency, Proof, listed};
 use super::graph::Dependency;
 use super::history::{Outcome, Workload};
-use crate::report::counted;
+use crate::report::{Limit, counted};
 use crate::text::escaped;
 
 /// Whether a history satisfies the requested consistency models.
@@ -148,6 +148,9 @@ pub struct Report {
     pub unfinished: Vec<Consistency>,
     /// A one-line explanation of the verdict.
     pub reason: String,
+    /// The limit that has left a requested model unproved, if [`Report::reason`] names one.
+    #[serde(skip)]
+    pub limit: Option<Limit>,
 }
 
 impl Report {

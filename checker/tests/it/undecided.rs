@@ -94,6 +94,22 @@ fn unchecked_history_is_undecided_in_every_mode() {
 }
 
 #[test]
+fn remedy_names_only_a_limit_that_was_reached() {
+    let header = HEADER.replace("\"register\"", "\"kv\",\"calls\":true");
+    let call = |step: &str, result: &str, times| {
+        let request = format!(r#""f":"transact","then":[{{"key":"the memory limit",{step}}}]"#);
+        operation(1, &request, &format!(r#","succeeded":true,"results":[{result}]"#), times)
+    };
+    let get = |times| call(r#""op":"get""#, "null", times);
+    let put = call(r#""op":"put","value":"v","lease":"a""#, "{}", [3, 4]);
+    let logs = Logs::new(&[&[header, get([1, 2]), put, get([5, 6])].concat()]);
+    for mode in ["a", "--follow a"] {
+        assert_has(stdout(&logs.expect(5, mode)), "also record the client that keeps the lease\n");
+    }
+    assert_has(stdout(&logs.expect(5, "--steps 1 a")), "higher limit: --steps 100");
+}
+
+#[test]
 fn recorder_fails_a_test_that_reads_nothing() {
     let recorder = Recorder::new();
     recorder.invoke(RegisterOp::Write { key: None, value: "1".into() }).ok(RegisterRet::Done);

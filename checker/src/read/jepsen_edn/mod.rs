@@ -28,7 +28,7 @@ use crate::read::edn::{Datum, Reader};
 use crate::read::header::NO_HEADER;
 use crate::read::jepsen_edn::entry::{Entry, Places, Told, entry, field};
 use crate::read::jepsen_edn::meaning::{FREE, LOCK_REQUESTS, Meaning, Tuples, balances};
-use crate::read::lines::{Line, Malformed};
+use crate::read::lines::{Cause, Line, Malformed};
 use crate::read::source::{Guess, Source};
 use crate::read::{AnyHistory, json};
 
@@ -96,7 +96,7 @@ pub(crate) fn read_json(objects: &[Line], source: &Source) -> Result<(AnyHistory
         if let Datum::Map(fields) = &form.datum {
             for name in OWN_FIELDS {
                 if field(fields, name)?.is_some() {
-                    return Err(object.malformed(1, NO_HEADER));
+                    return Err(Malformed { cause: Cause::NoHeader, ..object.malformed(1, NO_HEADER) });
                 }
             }
         }
