@@ -350,6 +350,13 @@ fn clock_error_within_the_allowance_raises_no_alarm() {
 }
 
 #[test]
+fn failed_call_may_precede_all_other_calls() {
+    let request = json!({"f": "transact", "then": [{"op": "put", "key": "k", "value": "v", "ttl_ms": 5}]});
+    let failed = Log::default().call([0, 1], request, json!({"code": "overloaded"}));
+    failed.get(10, "k", Json::Null).expect(Linearizable);
+}
+
+#[test]
 fn command_exits_with_0_only_if_a_result_follows_a_write() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("calls.jsonl");

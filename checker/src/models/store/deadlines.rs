@@ -66,8 +66,9 @@ impl Clock {
         clock
     }
 
+    /// A failed call may precede the origin.
     fn relative(&self, time_ns: Option<u64>) -> u64 {
-        time_ns.zip(self.origin).map_or(0, |(time, origin)| time - origin)
+        time_ns.zip(self.origin).map_or(0, |(time, origin)| time.saturating_sub(origin))
     }
 
     pub(super) fn has_error(&self) -> bool {
