@@ -295,6 +295,14 @@ fn lost_write_with_an_idempotency_key_never_passes() {
 }
 
 #[test]
+fn write_after_a_first_read_without_a_version_is_not_taken_for_a_replay() {
+    let written = Log::default().get(0, "k", json!("old")).write(10, put("new"), Some("i"), 5);
+    written.clone().get(20, "k", json!({"value": "new", "version": 5})).expect(Linearizable);
+    written.clone().get(20, "k", json!({"value": "old", "version": 5})).expect(Linearizable);
+    written.get(20, "k", json!({"value": "old", "version": 3})).expect(Violation);
+}
+
+#[test]
 fn idempotency_key_may_be_forgotten_after_ten_minutes() {
     let late = Log::of(&["k"]).write(10, append("x"), Some("i"), 0).write(700_000, append("x"), Some("i"), 0);
     late.clone().get(700_010, "k", json!("xx")).expect(Linearizable);

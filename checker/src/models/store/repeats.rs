@@ -111,33 +111,37 @@ fn written_versions<'a>(
 }
 
 /// Whether the write of a key with `version` precedes the recording, given the key's reads. `None` if they do not tell.
-fn precedes_recording(reads: &Reads, version: u64) -> Option<bool> {
-    let (lowest, found_by) = reads.found?;
-    // If the key existed from the start, it had the lowest version then.
-    let has_existed = reads.missing_from.is_none_or(|start| start > found_by);
+fn precedes_recording(reads: &Reads<'_>, version: u64) -> Option<bool> {
+    let (lowest, found_by, _) = reads.found?;
+    // If the key had that value from the start, it had the lowest version then.
+    let has_existed = reads.differs_from.is_none_or(|start| start > found_by);
     if version > lowest { Some(false) } else { has_existed.then_some(true) }
 }
 
 /// What the reads of a key show of its initial version.
 #[derive(Default)]
-struct Reads {
-    /// The lowest version that a read has returned, and the end of the first such read.
-    found: Option<(u64, u64)>,
-    /// The start of the first read that has found the key missing.
-    missing_from: Option<u64>,
+struct Reads<'a> {
+    /// The lowest version that a read has returned, the end of the first such read, and its value.
+    found: Option<(u64, u64, &'a Option<Value>)>,
+    /// The start of the first read that has found the key missing, or another value without a version.
+    differs_from: Option<u64>,
 }
 
-fn reads_by_key<'a>(calls: &'a [Call], clock: &Clock) -> BTreeMap<&'a Value, Reads> {
-    let mut reads: BTreeMap<&Value, Reads> = BTreeMap::new();
-    for (call, result) in calls.iter().filter_map(|call| Some((call, read_by(call)?))) {
-        let known = reads.entry(call.op.keys()[0]).or_default();
-        match result {
-            None => known.missing_from = known.missing_from.or(Some(clock.start(call.invoked))),
-            Some(Item { version: 0, .. }) => {}
-            Some(item) => {
-                let read = (item.version, clock.end(call.returned()));
-                known.found = Some(known.found.map_or(read, |found| found.min(read)));
-            }
+fn reads_by_key<'a>(calls: &'a [Call], clock: &Clock) -> BTreeMap<&'a Value, Reads<'a>> {
+    let mut reads: BTreeMap<&Value, Reads<'_>> = BTreeMap::new();
+    let results = calls.iter().filter_map(|call| Some((call, read_by(call)?.as_ref())));
+    for (call, result) in results.clone() {
+        if let Some(item @ Item { version: 1.., .. }) = result {
+            let known = reads.entry(call.op.keys()[0]).or_default();
+            let read = (item.version, clock.end(call.returned()), &item.value);
+            known.found = Some(known.found.map_or(read, |found| found.min(read)));
+        }
+    }
+    for (call, result) in results {
+        if let Some(Reads { found: Some((.., value)), differs_from }) = reads.get_mut(call.op.keys()[0])
+            && result.is_none_or(|item| item.version == 0 && item.value != **value)
+        {
+            differs_from.get_or_insert(clock.start(call.invoked));
         }
     }
     reads
