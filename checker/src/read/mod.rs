@@ -153,21 +153,23 @@ impl AnyHistory {
     /// Checks the history for linearizability.
     #[cfg_attr(not(feature = "cli"), inline)]
     pub fn check(&self, options: &Options) -> Report {
-        let mut report = self.check_strictly(options);
-        self.weigh_doubts(&mut report, options);
-        report
+        self.check_with_doubts(&|history| history.check_strictly(options))
     }
 
-    /// Replaces a violation in `report` if facts that a recording of calls lacks could explain it.
+    /// Runs `check`. A violation is undecided if facts that a recording of calls lacks would let `check` pass.
     #[cfg_attr(not(feature = "cli"), inline)]
-    fn weigh_doubts(&self, report: &mut Report, options: &Options) {
-        let (AnyHistory::Store(model, history), Verdict::Violation) = (self, report.verdict) else { return };
-        let Some((lenient, relaxed)) = model.lenient(history) else { return };
-        let second = AnyHistory::Store(lenient, relaxed).check_strictly(options);
-        match second.verdict {
-            Verdict::Linearizable => model.leave_undecided(history, report),
-            _ => *report = Report { unknown: report.unknown, ..second },
+    fn check_with_doubts(&self, check: &dyn Fn(&AnyHistory) -> Report) -> Report {
+        let mut report = check(self);
+        if let (AnyHistory::Store(model, history), Verdict::Violation) = (self, report.verdict)
+            && let Some((lenient, relaxed)) = model.lenient(history)
+        {
+            let second = check(&AnyHistory::Store(lenient, relaxed));
+            match second.verdict {
+                Verdict::Linearizable => model.leave_undecided(history, &mut report),
+                _ => report = Report { unknown: report.unknown, ..second },
+            }
         }
+        report
     }
 
     #[cfg_attr(not(feature = "cli"), inline)]

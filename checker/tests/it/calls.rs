@@ -365,6 +365,18 @@ fn failed_call_may_precede_all_other_calls() {
 }
 
 #[test]
+fn doubt_about_another_key_excuses_no_violation_of_the_process_order() {
+    let mut log = Log::of(&["k"])
+        .get(2, "a", Json::Null)
+        .write(10, json!({"op": "put", "value": "v", "lease": "unrecorded"}), None, 5)
+        .transact(1_000, json!({"then": [{"op": "put", "key": "a", "value": "1"}]}), true, json!([]))
+        .get(1_002, "a", Json::Null);
+    assert_eq!(merged(&[log.text()], 250).verdict, Linearizable);
+    log.0.iter_mut().for_each(|(_, event)| event["process"] = 0.into());
+    assert_eq!(merged(&[log.text()], 250).verdict, Violation);
+}
+
+#[test]
 fn command_exits_with_0_only_if_a_result_follows_a_write() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("calls.jsonl");

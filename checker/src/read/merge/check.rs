@@ -116,13 +116,13 @@ impl Merged {
             return Some(sorted);
         }
         self.widen();
-        let widened = self.operations()?;
-        let mut report = widened.check(&share(2));
-        if report.verdict != Verdict::Violation {
-            each!(widened, model, history => process_order::check(model, history, &share(1), &mut report));
-            widened.weigh_doubts(&mut report, &share(1));
-        }
-        Some(report)
+        Some(self.operations()?.check_with_doubts(&|widened| {
+            let mut report = widened.check_strictly(&share(2));
+            if report.verdict != Verdict::Violation {
+                each!(widened, model, history => process_order::check(model, history, &share(1), &mut report));
+            }
+            report
+        }))
     }
 
     /// Puts the events of `part`, which was taken from [`Merged::recording`], into an order that a file can have.
