@@ -20,7 +20,7 @@ use crate::read::header::Subject;
 use crate::read::lines::{Line, Lines, Malformed};
 use crate::read::{AnyHistory, jsonl};
 use crate::report::{Report, Verdict};
-use crate::survey::{Coverage, Demand, NANOSECOND, Survey, Time, Times};
+use crate::survey::{Coverage, NANOSECOND, Survey, Time, Times};
 
 /// The error code with which the store rejects a request whose lease has ended.
 const LEASE_NOT_FOUND: &str = "lease_not_found";
@@ -272,7 +272,7 @@ pub(super) fn follow<R: Read>(
     let options = Options { steps_max, memory_bytes_max, timeout, confirm, ..Options::default() };
     let check = |seen: &[Line]| {
         let (model, history) = read(subject, &mut Lines::given(seen.to_vec()))?;
-        let unchecked = Coverage::of(&model, &history, Demand::ResultAfterWrite);
+        let unchecked = Coverage::of_calls(&model, &history);
         Ok::<_, Malformed>((AnyHistory::Store(model, history).check(&options), unchecked))
     };
     let (mut seen, mut checked, mut times) = (Vec::new(), 0, Times::default());

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use crate::history::History;
 use crate::model::{Class, Model, Passage};
 use crate::models::event::{Event, EventType, Wire};
-use crate::models::store::{Store, StoreOp, StoreRet};
+use crate::models::store::{Store, StoreHistory, StoreOp, StoreRet};
 
 /// What a history must observe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -158,10 +158,7 @@ impl<M: Covered> Coverage<M> {
         let keys = || self.keys.values();
         let (_, first_write) = keys().filter_map(|key| key.first_write).min()?;
         if !self.has_effect {
-            return Some(format!(
-                "no write succeeded or was observed, so the reads checked only the initial state; the first write is at \
-                 line {first_write}; make sure that writes can succeed"
-            ));
+            return Some(unwritten(first_write));
         }
         let attempt = |key: &Key| key.last_attempted_read.filter(|at| key.is_written_before(Some(*at)));
         let is_read_back = |key: &Key| key.is_written_before(key.last_read);
@@ -179,6 +176,21 @@ impl<M: Covered> Coverage<M> {
         });
         (!is_observed).then(|| unread("", first_write, last_attempt))
     }
+}
+
+impl Coverage<Store> {
+    /// Like [`Coverage::of`]. The initial state of a [`Store`] has no values, so it cannot tell whether a read shows a write.
+    pub(crate) fn of_calls(model: &Store, history: &StoreHistory) -> Option<String> {
+        Coverage::of(model, history, Demand::ResultAfterWrite)
+            .or_else(|| model.first_futile_write().map(unwritten))
+    }
+}
+
+fn unwritten(first_write: usize) -> String {
+    format!(
+        "no write succeeded or was observed, so the reads checked only the initial state; the first write is at line \
+         {first_write}; make sure that writes can succeed"
+    )
 }
 
 /// The reason why an empty history is undecided.

@@ -381,7 +381,19 @@ fn command_exits_with_0_only_if_a_result_follows_a_write() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("calls.jsonl");
     let written = || Log::of(&["k"]).write(10, put("v"), None, 0);
-    for (log, code) in [(held(), 0), (written().get(20, "k", json!("v")), 0), (written(), 5)] {
+    let attempted = |before: Json, result: Json, after: Json| {
+        let request = json!({"f": "transact", "then": [{"op": "put", "key": "k", "value": "v"}]});
+        Log::default().get(0, "k", before).call([10, 11], request, result).get(20, "k", after)
+    };
+    for (log, code) in [
+        (held(), 0),
+        (written().get(20, "k", json!("v")), 0),
+        (written(), 5),
+        (attempted(Json::Null, json!({"code": "overloaded"}), Json::Null), 5),
+        (attempted(json!("old"), json!({"code": "overloaded"}), json!("old")), 5),
+        (attempted(json!("old"), Json::Null, json!("old")), 5),
+        (attempted(json!("old"), Json::Null, json!("v")), 0),
+    ] {
         std::fs::write(&file, log.text() + "\n").unwrap();
         for options in [&[][..], &["--follow"], &["--order-by-time"]] {
             let output = crate::cli::command().args(options).arg(&file).output().unwrap();

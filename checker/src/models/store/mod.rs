@@ -237,6 +237,35 @@ impl Store {
         (calls, self.facts.origin)
     }
 
+    /// The line of the first write, if no write has succeeded and the reads of each key all return one value.
+    pub(crate) fn first_futile_write(&self) -> Option<usize> {
+        let calls = &self.facts.calls;
+        let is_write = |request: &Request| {
+            matches!(request, Request::Lock { .. }) || request.transaction().is_some_and(|it| it.may_write())
+        };
+        let mut values = BTreeMap::new();
+        for call in &calls.operations {
+            match (call.op.transaction(), call.ret()) {
+                (Some(reads), Some(Reply::Executed(executed)))
+                    if !reads.may_write() && reads.compare.is_empty() =>
+                {
+                    for (step, item) in reads.branch(executed.succeeded).iter().zip(&executed.results) {
+                        let value = item.as_ref().map(|item| (&item.value, item.version));
+                        (*values.entry(&step.key).or_insert(value) == value).then_some(())?;
+                    }
+                }
+                (_, Some(Reply::Executed(_) | Reply::Token(_))) => return None,
+                _ => {}
+            }
+        }
+        let executed = calls.operations.iter().map(|call| (&call.op, call.invoked));
+        let attempts = executed.chain(calls.failed.iter().map(|call| (&call.op, call.invoked)));
+        attempts
+            .filter(|(request, _)| is_write(request))
+            .min_by_key(|(_, at)| at.event)
+            .map(|(_, at)| at.line)
+    }
+
     fn earliest(&self, deadline: Deadline) -> u64 {
         if self.is_lenient && deadline.doubt.is_some() { 0 } else { deadline.at }
     }

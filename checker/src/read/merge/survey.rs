@@ -38,7 +38,7 @@ pub fn uses_order(recording: &Recording, models: &[Consistency]) -> bool {
 pub(super) fn unchecked(any: &AnyHistory) -> Option<String> {
     let demand = match any {
         AnyHistory::WholeSet(..) | AnyHistory::KeyedWholeSet(..) => Demand::ReadOfEachKey,
-        AnyHistory::Store(model, history) => return Coverage::of(model, history, Demand::ResultAfterWrite),
+        AnyHistory::Store(model, history) => return Coverage::of_calls(model, history),
         AnyHistory::ExpiringKv(..) => Demand::ResultAfterWrite,
         _ => Demand::AnyResult,
     };
