@@ -160,6 +160,14 @@ fn lease_must_not_be_reported_as_ended_before_its_deadline() {
 }
 
 #[test]
+fn rejected_revocation_is_not_shown_as_a_renewal() {
+    let log = held().call([20, 21], json!({"f": "revoke", "lease": "a"}), json!({"code": "lease_not_found"}));
+    let history = read_history(log.text().as_bytes(), Format::Auto, None).unwrap();
+    let intervals = history.intervals(&log.expect(Linearizable), &Options::default());
+    assert!(intervals.iter().any(|interval| interval.text.starts_with("revoke (lease a")), "{intervals:?}");
+}
+
+#[test]
 fn fencing_tokens_must_rise() {
     for (token, verdict) in [(9, Violation), (10, Violation), (11, Linearizable)] {
         held().revoke(20, "a").lock([30, 31], "b", token).expect(verdict);

@@ -22,7 +22,9 @@ pub(super) fn call(model: &Store, op: &StoreOp, ret: Option<&StoreRet>) -> Strin
         }
         (Request::Transact(it), _) => transaction(it),
         (Request::Lock { key, value, .. }, _) => format!("lock {key} {value}"),
-        (Request::Grant {} | Request::Renew { .. } | Request::Revoke { .. }, _) => "renew".to_owned(),
+        (Request::Grant {}, _) => "grant".to_owned(),
+        (Request::Renew { .. }, _) => "renew".to_owned(),
+        (Request::Revoke { .. }, _) => "revoke".to_owned(),
     };
     let mut remarks = Vec::new();
     if let Some(key) =
