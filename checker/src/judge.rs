@@ -75,7 +75,8 @@ pub struct ByLine {
 
 /// Checks one file in the order of its lines, provided that its times agree.
 pub fn by_line(input: &Input, args: &Args) -> Result<ByLine, String> {
-    let (start, name) = (Instant::now(), &input.name);
+    let start = Instant::now();
+    let name = &input.name;
     let read = match args.follow {
         true => follow(input, args)?.map(|(report, survey)| (Outcome::Linearizability(report), survey, None)),
         false => match read(input, args)? {
@@ -126,7 +127,8 @@ pub fn by_line(input: &Input, args: &Args) -> Result<ByLine, String> {
 type Read<T> = Result<Result<(T, Survey), Malformed>, String>;
 
 fn read(input: &Input, args: &Args) -> Read<Recording> {
-    let (source, mut reader) = (args.source(), input.open()?);
+    let source = args.source();
+    let mut reader = input.open()?;
     let recording = match args.consistency.is_empty() {
         true => source.recognise_any(&mut reader),
         false => source.read_transactions(&mut reader).map(|history| Recording::Transactions(history.into())),
@@ -227,7 +229,8 @@ fn add(merge: &mut Merge, input: &Input, seen: &mut BTreeSet<PathBuf>) -> Result
 
 fn finish_merge(inputs: &[&Input], merge: Merge, args: &Args) -> Result<(Checked, Merged), Refused> {
     let name = name_of(inputs);
-    let (gap, clock_error) = (merge.gap().filter(|_| !args.same_clock), merge.clock_error());
+    let gap = merge.gap().filter(|_| !args.same_clock);
+    let clock_error = merge.clock_error();
     let mut merged = merge.finish(!args.consistency.is_empty()).map_err(refusal)?;
     let unchecked = merged.unchecked();
     let outcome = match merged.check(&args.options()) {
@@ -252,7 +255,8 @@ pub fn compare_files(files: &mut [(&Input, Checked, Times)], args: &Args) {
     let mut remaining: Vec<usize> = (0..files.len()).collect();
     while !remaining.is_empty() {
         let mut group = vec![remaining.remove(0)];
-        let (mut merge, mut seen) = (Merge::tolerant(args.source()), BTreeSet::new());
+        let mut merge = Merge::tolerant(args.source());
+        let mut seen = BTreeSet::new();
         let mut is_started = None;
         let mut next = 0;
         while let Some(&member) = group.get(next) {

@@ -170,7 +170,8 @@ fn reply(request: &Request, completion: Completion) -> Result<Reply, &'static st
 /// write with the application's idempotency key, and a lock that was not acquired, by an `info` without an `error`.
 fn read_expiring<R: BufRead>(lines: &mut Lines<R>) -> Result<Calls, Malformed> {
     let mut pending: BTreeMap<u64, (usize, Option<std::borrow::Cow<'static, str>>)> = BTreeMap::new();
-    let (mut expiring_reads, mut keyed_writes) = (BTreeSet::new(), BTreeSet::new());
+    let mut expiring_reads = BTreeSet::new();
+    let mut keyed_writes = BTreeSet::new();
     let mut parse = |line: &Line| {
         let mut event = jsonl::parse_event(line)?;
         if event.kind == EventType::Invoke {
@@ -275,7 +276,9 @@ pub(super) fn follow<R: Read>(
         let unchecked = Coverage::of_calls(&model, &history);
         Ok::<_, Malformed>((AnyHistory::Store(model, history).check(&options), unchecked))
     };
-    let (mut seen, mut checked, mut times) = (Vec::new(), 0, Times::default());
+    let mut seen = Vec::new();
+    let mut checked = 0;
+    let mut times = Times::default();
     while let Some(line) = lines.next()? {
         if let Ok(Timed { kind: kind @ (EventType::Invoke | EventType::Ok), process, time }) =
             jsonl::parse(line)

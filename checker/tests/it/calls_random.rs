@@ -59,7 +59,8 @@ impl Store {
     }
 
     fn step(&mut self, step: &Json, now: u64) -> Json {
-        let (key, value) = (step["key"].as_str().unwrap(), step["value"].as_str().unwrap_or_default());
+        let key = step["key"].as_str().unwrap();
+        let value = step["value"].as_str().unwrap_or_default();
         let item = |it: &Stored| {
             let ttl_ms = it.deadline.map(|deadline| deadline - now);
             json!({"value": it.value, "version": it.version, "created": it.created, "ttl_ms": ttl_ms})
@@ -111,16 +112,19 @@ fn random_request(rng: &mut Rng, store: &Store, is_simple: bool) -> Json {
 
 /// Returns the events with their clients and true times. The store executes one call every 10 ms.
 fn run(seed: u64) -> Vec<(u64, usize, Json)> {
-    let (mut rng, mut store) = (Rng(seed), Store::default());
+    let mut rng = Rng(seed);
+    let mut store = Store::default();
     let is_simple = seed.is_multiple_of(4);
     for _ in 0..3 {
         let request = random_request(&mut rng, &store, is_simple);
         store.execute(&request, 90);
     }
-    let (mut events, mut keyed) = (Vec::new(), Vec::<Json>::new());
+    let mut events = Vec::new();
+    let mut keyed = Vec::<Json>::new();
     let mut processes = [0, 100, 200];
     for number in 0..24 {
-        let (client, now) = (number % CLIENTS, 100 + 10 * number as u64);
+        let client = number % CLIENTS;
+        let now = 100 + 10 * number as u64;
         let is_first_read = number < CLIENTS * KEYS.len();
         let mut request = match () {
             () if is_first_read => {

@@ -83,7 +83,8 @@ impl Resolver<'_> {
     }
 
     fn operation(&self, merged: &Merged<'_>, action: Action, group: Group) -> Operation<StoreOp, StoreRet> {
-        let (call, clock) = (&merged.call, &self.deadlines.clock);
+        let call = &merged.call;
+        let clock = &self.deadlines.clock;
         let outcome = match &call.outcome {
             Outcome::Unknown => Outcome::Unknown,
             Outcome::Ok { ret, returned } => {
@@ -95,7 +96,8 @@ impl Resolver<'_> {
                     }
                     _ => Executed { succeeded: false, results: Vec::new() },
                 };
-                let (latest, end) = (clock.latest(*returned), clock.end(Some(*returned)));
+                let latest = clock.latest(*returned);
+                let end = clock.end(Some(*returned));
                 let plain = call.op.transaction().and_then(|it| super::plain::ret(it, &executed));
                 Outcome::Ok { ret: StoreRet { executed, plain, latest, end }, returned: *returned }
             }
@@ -194,8 +196,10 @@ impl Resolver<'_> {
 fn order_by_version(operations: &mut [Operation<StoreOp, StoreRet>], clock: &Clock) {
     let mut writes = Vec::new();
     for operation in operations.iter_mut() {
-        let (start, end) = (clock.start(operation.invoked), clock.end(operation.returned()));
-        let (op, Outcome::Ok { ret, .. }) = (&mut operation.op, &operation.outcome) else { continue };
+        let start = clock.start(operation.invoked);
+        let end = clock.end(operation.returned());
+        let Outcome::Ok { ret, .. } = &operation.outcome else { continue };
+        let op = &mut operation.op;
         let Action::Executes(accesses) = &mut op.action else { continue };
         if op.doubt.is_some() || op.group.may_forget() {
             continue;
@@ -272,8 +276,10 @@ fn groups<'a>(
     }
     let mut groups = BTreeMap::new();
     while let Some((first, mut pending)) = calls_of.pop_first() {
-        let (mut keys, mut group) = (vec![first], Group::of_key(first));
-        let (mut extends, mut compares_several) = (false, false);
+        let mut keys = vec![first];
+        let mut group = Group::of_key(first);
+        let mut extends = false;
+        let mut compares_several = false;
         while let Some(number) = pending.pop() {
             let (merged, action) = &actions[number];
             for key in merged.call.op.keys() {
