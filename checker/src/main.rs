@@ -6,9 +6,9 @@
 
 mod args;
 mod input;
-mod judge;
 mod output;
 mod times;
+mod verdict;
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -23,8 +23,8 @@ use same_file::Handle;
 
 use crate::args::{Args, Command, Generate};
 use crate::input::{Input, history_in};
-use crate::judge::ByLine;
 use crate::output::{Checked, Outcome, Refused, print};
+use crate::verdict::ByLine;
 
 /// Exit codes, shared with the project's other commands.
 mod exit {
@@ -82,7 +82,7 @@ fn run(args: &Args) -> u8 {
     // The verdict is printed even if the extra output files cannot be written.
     let mut extras = Ok(());
     if args.order_by_time {
-        match judge::by_time(&inputs.iter().collect::<Vec<_>>(), args) {
+        match verdict::by_time(&inputs.iter().collect::<Vec<_>>(), args) {
             Ok((result, merged)) => {
                 extras = write_any_extras(merged.recording(), Some(&merged), &result, args);
                 checked.push(result);
@@ -92,7 +92,7 @@ fn run(args: &Args) -> u8 {
     } else {
         let mut files = Vec::new();
         for input in &inputs {
-            match judge::by_line(input, args) {
+            match verdict::by_line(input, args) {
                 Ok(ByLine { checked, times, recording }) => {
                     if let Some(recording) = recording {
                         extras = write_any_extras(&recording, None, &checked, args);
@@ -103,7 +103,7 @@ fn run(args: &Args) -> u8 {
             }
         }
         if !args.order_by_line {
-            judge::compare_files(&mut files, args);
+            verdict::compare_files(&mut files, args);
         }
         checked.extend(files.into_iter().map(|(_, checked, _)| checked));
     }
@@ -290,7 +290,7 @@ fn write_file(
 
 /// Verifies a witness, and prints the verdict.
 fn verify(input: &Input, witness: &Path, args: &Args) -> u8 {
-    let checked = match judge::by_line(input, args) {
+    let checked = match verdict::by_line(input, args) {
         Ok(ByLine { checked, .. }) => checked,
         Err(message) => {
             note(&message);

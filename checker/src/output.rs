@@ -197,7 +197,7 @@ impl Checked {
         self.allowed_by = None;
     }
 
-    /// The verdict and its cause, for quoting in a sentence.
+    /// The verdict and its cause, for quoting in the reason of another verdict.
     pub fn summary(&self) -> String {
         let cause = match &self.report {
             _ if self.report.verdict() == Verdict::Linearizable => None,

@@ -423,10 +423,10 @@ impl Model for Store {
     }
 
     fn state_bytes(&self, state: &StoreState) -> usize {
-        // A map allocates room for 11 entries at a time.
-        let room = |world: &World| world.cells.len().next_multiple_of(11) * size_of::<(Value, Cell)>();
+        // A map allocates memory for 11 entries at a time.
+        let map_bytes = |world: &World| world.cells.len().next_multiple_of(11) * size_of::<(Value, Cell)>();
         let values = state.0.iter().flat_map(|world| world.cells.values());
-        state.0.iter().map(room).sum::<usize>()
+        state.0.iter().map(map_bytes).sum::<usize>()
             + values.map(|it| self.kv.state_bytes(&it.value)).sum::<usize>()
     }
 }
