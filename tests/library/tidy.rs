@@ -156,7 +156,7 @@ const CHECKER_LAYERS: Layers = &[
     &["check"],
     &["verify", "online", "picture", "recorder", "transactions"],
     &["survey", "read", "generate", "internal"],
-    &["args", "input", "times", "output", "judge", "main"],
+    &["args", "input", "times", "output", "verdict", "main"],
 ];
 
 /// The layers of `sim/testbed/src/`: utilities, the description of a test and its plan, recording and oracles, what the engines
