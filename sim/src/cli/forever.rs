@@ -13,6 +13,7 @@ use super::{Failure, fuzz};
 use crate::artifact::{Versions, shell_word};
 use crate::forever::{self, Finding, News, Onlooker, State, StateError};
 use crate::fuzz::{Campaign, Head, Run, claim};
+use crate::outcome::Verdict;
 use crate::runner::{self, Simulate};
 
 /// The interval between status lines when standard error is not a terminal.
@@ -143,7 +144,7 @@ pub(super) fn execute(
     }
     // The summary lacks the findings of earlier builds.
     let findings = state.findings.iter().map(|finding| finding.line.verdict);
-    Ok(super::exit_code(findings.chain([fuzz::verdict_of(&summary, &statistics)])))
+    Ok(Verdict::worst_exit_code(findings.chain([fuzz::verdict_of(&summary, &statistics)])))
 }
 
 impl<W: Write> Desk<'_, W> {

@@ -347,7 +347,7 @@ pub(super) fn execute(
         }
         Output::Table | Output::Plain => output::facts(out, &facts)?,
     }
-    Ok(super::exit_code([verdict_of(&summary, &statistics)]))
+    Ok(verdict_of(&summary, &statistics).exit_code())
 }
 
 pub(super) fn progress(planned: Option<u64>) -> ProgressBar {

@@ -60,6 +60,6 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
             output::facts(out, &facts)?;
         }
     }
-    let code = super::exit_code([verdict_of(&summary, &statistics)]);
+    let code = verdict_of(&summary, &statistics).exit_code();
     if lacking.is_empty() { Ok(code) } else { Err(Failure { code, message: lacking.join("; ") }) }
 }

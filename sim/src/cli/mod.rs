@@ -45,7 +45,6 @@ use eraft_sim_schedulers::{checks as premises, core};
 use crate::artifact::{Artifact, RunRequest};
 use crate::failure::Failure;
 use crate::fuzz::{Source, layers};
-use crate::outcome::Verdict;
 use crate::runner::Simulate;
 use interrupt::end_on_interrupt;
 
@@ -184,11 +183,6 @@ fn execute(command: Command, simulate: Simulate, out: &mut impl Write) -> Result
     };
     out.flush()?;
     Ok(code)
-}
-
-/// Returns the exit code of a command with these verdicts. A violation outweighs what the command could not check.
-fn exit_code(verdicts: impl IntoIterator<Item = Verdict>) -> u8 {
-    verdicts.into_iter().map(Verdict::exit_code).filter(|code| *code != 0).min().unwrap_or(0)
 }
 
 /// Returns the requested number of threads, or the number of CPUs.

@@ -118,7 +118,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
         );
         return Err(Failure { code: 5, message });
     }
-    Ok(super::exit_code([report.verdict]))
+    Ok(report.verdict.exit_code())
 }
 
 /// `crashes=2`.

@@ -87,7 +87,7 @@ pub(super) fn execute(
             until::print(out, state.as_ref())?;
         }
     }
-    Ok(super::exit_code([line.verdict]))
+    Ok(line.verdict.exit_code())
 }
 
 /// Describes the faults of a vacuous run that never fired.

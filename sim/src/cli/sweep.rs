@@ -183,7 +183,7 @@ pub(super) fn execute(
     }
     let verdicts = rows.iter().map(|row| row.verdict).filter(|verdict| *verdict != Verdict::Vacuous);
     let is_undecided = rows.len() < planned || !gaps.is_empty();
-    Ok(super::exit_code(verdicts.chain(is_undecided.then_some(Verdict::Undecided))))
+    Ok(Verdict::worst_exit_code(verdicts.chain(is_undecided.then_some(Verdict::Undecided))))
 }
 
 /// The measurements that a sweep asks for, and that none of its runs has made.

@@ -12,7 +12,7 @@ use std::process::Command as Process;
 use super::*;
 use crate::fuzz::results;
 use crate::fuzz::tests::{TEXT, fake};
-use crate::outcome::{Outcome, Verdict};
+use crate::outcome::{Hit, Outcome, Verdict};
 use crate::runner::RunError;
 use crate::runner::RunOptions;
 use crate::trace::TRACE_VERSION;
@@ -429,6 +429,36 @@ fn fuzz_is_undecided_only_if_every_run_of_a_scenario_is_vacuous() {
     assert!(code == 0 && said.contains("6 (1 pass, 5 vacuous)"), "{said}");
     assert!(!junit().contains("<error") && junit().contains("5 vacuous runs"), "{}", junit());
     assert_eq!(run_toothless(&place, "fuzz", "--seeds 0..20").0, 1, "vacuous runs hide no later violation");
+}
+
+#[test]
+fn fuzz_is_undecided_if_a_scripted_fault_never_fires_beside_random_ones() {
+    fn fires_from_seed_10(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunError> {
+        let hit = |fault: &crate::schedule::FaultEvent| Hit {
+            fault: fault.id.clone(),
+            at_ms: 0,
+            parties: Vec::new(),
+        };
+        let fired = request.plan.faults.iter().filter(|fault| fault.is_random() || request.seed >= 10);
+        let hits = fired.map(hit).collect();
+        Ok(Outcome { hits, ..fake(&RunRequest { seed: 0, ..request.clone() }, options)? })
+    }
+    let place = Place::new();
+    let scenario = "[random_faults]\nkinds = ['net.loss']\n[[faults]]\nafter = 'snapshot'\naction = 'node.crash'\ntarget = 'there'";
+    std::fs::write(place.path("both.toml"), scenario).unwrap();
+    for (seeds, code) in [(9, 0), (10, 5), (11, 0)] {
+        let mut out = Vec::new();
+        let found = place.run(
+            &format!("fuzz @both.toml --seeds 0..{seeds} --out @out"),
+            fires_from_seed_10,
+            &mut out,
+        );
+        let said = String::from_utf8(out).unwrap();
+        assert!(
+            found.unwrap() == code && said.contains("faults.0 (node.crash) never fired") == (code == 5),
+            "{said}"
+        );
+    }
 }
 
 #[test]

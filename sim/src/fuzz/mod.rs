@@ -43,7 +43,7 @@ use crate::schedule::Plan;
 /// A campaign with at least this many runs of a scenario is vacuous unless it exercises every enabled fault
 /// kind and oracle.
 pub const VACUITY_RUNS_MIN: u64 = 100;
-/// With this many runs that enable faults, a campaign is vacuous unless some fault has an effect.
+/// With this many runs that enable faults, a campaign is vacuous unless some fault has an effect, and each scripted one fires.
 const FAULTLESS_RUNS_MIN: u64 = 10;
 
 /// A scenario together with its source text, which is embedded in artifacts.
@@ -193,6 +193,9 @@ struct Counts {
     /// The message of the first run, as long as all runs have been vacuous.
     #[serde(default)]
     vacuous: Option<String>,
+    /// The scenario's own faults that have fired in no run.
+    #[serde(default)]
+    unfired: Vec<String>,
 }
 
 impl Counts {
@@ -200,6 +203,12 @@ impl Counts {
     fn never_exercised(&self) -> Vec<String> {
         if let Some(message) = &self.vacuous {
             return vec![message.clone()];
+        }
+        if self.runs >= FAULTLESS_RUNS_MIN && !self.unfired.is_empty() {
+            let faults = self.unfired.join(", ");
+            return vec![format!(
+                "{faults} never fired; change its `at_ms`, `after` or `target`, or remove it"
+            )];
         }
         if self.runs >= VACUITY_RUNS_MIN {
             let never = |wanted: &BTreeMap<String, u64>, seen: &BTreeMap<String, u64>| -> Vec<String> {
@@ -369,6 +378,10 @@ impl Tally {
         } else if counts.runs == 0 {
             counts.vacuous = line.violation.as_ref().map(|missing| missing.message.clone());
         }
+        if counts.runs == 0 {
+            counts.unfired.clone_from(&run.unfired);
+        }
+        counts.unfired.retain(|fault| run.unfired.contains(fault));
         counts.runs += 1;
         counts.fault_runs.0 += u64::from(!run.kinds.is_empty());
         counts.fault_runs.1 += u64::from(line.faults.values().any(|delivered| *delivered > 0));

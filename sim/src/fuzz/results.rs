@@ -13,6 +13,7 @@ use super::{Build, Campaign, Line};
 use crate::artifact::RunRequest;
 use crate::coverage::Coverage;
 use crate::outcome::Outcome;
+use crate::schedule::FaultEvent;
 
 /// The version of the file's form.
 const FORMAT: u32 = 1;
@@ -140,6 +141,9 @@ pub struct Run {
     /// The enabled buggify points.
     #[serde(default)]
     pub points: Vec<String>,
+    /// The scenario's own faults that have not fired.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unfired: Vec<String>,
     /// The enabled oracles.
     pub checks: Vec<String>,
     /// How often each oracle was exercised.
@@ -153,8 +157,14 @@ pub struct Run {
 impl Run {
     /// The run of `request`, which `line` shows.
     pub(crate) fn new(request: &RunRequest, outcome: Outcome, line: Line, same_twice: Option<bool>) -> Self {
+        let has_fired = |id: &str| outcome.hits.iter().any(|hit| hit.fault == id);
+        let unfired = request.plan.faults.iter().filter(|fault| !has_fired(&fault.id));
+        let name = |fault: &FaultEvent| {
+            Some(format!("faults.{} ({})", fault.index_in_scenario()?, fault.kind().id()))
+        };
         Self {
             line,
+            unfired: unfired.filter_map(name).collect(),
             kinds: request.plan.kinds.clone(),
             points: request.plan.configuration.buggify.keys().cloned().collect(),
             checks: request.plan.must_judge().into_iter().map(str::to_owned).collect(),
@@ -176,6 +186,7 @@ impl From<Line> for Run {
         Self {
             line,
             kinds: Vec::new(),
+            unfired: Vec::new(),
             points: Vec::new(),
             checks: Vec::new(),
             judged: BTreeMap::new(),

@@ -38,6 +38,11 @@ impl Verdict {
             Verdict::Undecided | Verdict::Vacuous => 5,
         }
     }
+
+    /// The exit code of a command with several verdicts. A violation outweighs what the command could not check.
+    pub fn worst_exit_code(verdicts: impl IntoIterator<Item = Self>) -> u8 {
+        verdicts.into_iter().filter(|it| *it != Self::Pass).min().map_or(0, Self::exit_code)
+    }
 }
 
 /// A property that does not hold.
