@@ -12,6 +12,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use crate::description::config::Kind;
+use crate::plan::Overlap;
 use crate::warnings::{Entry, Id, Level, Scope, Strictness};
 
 /// The release of this build.
@@ -34,6 +35,17 @@ pub(crate) fn release_of(artifact: &Value) -> Option<&'static str> {
 /// The release of an artifact for which [`release_of`] has no answer.
 pub(crate) fn unmarked_release(kind: &Kind) -> &'static str {
     if kind.disks().is_some() { "0.1.3 or earlier" } else { "0.1.8 or earlier" }
+}
+
+/// Release 0.1.8 stored `unless_giving_up` for a test without `in_flight`.
+impl<'de> Deserialize<'de> for Overlap {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        match String::deserialize(deserializer)?.as_str() {
+            "always" | "unless_giving_up" => Ok(Self::Always),
+            "never" => Ok(Self::Never),
+            other => Err(D::Error::unknown_variant(other, &["always", "never"])),
+        }
+    }
 }
 
 /// Reads the results of a release before 0.1.5, which consist of one tally without a header.
@@ -95,6 +107,16 @@ mod tests {
         assert_eq!(release(json!({"digests_effects": true, "refines_tcp": true})), Some("0.1.5 to 0.1.8"));
         assert_eq!(release(json!({"members": [1]})), None);
         assert_eq!(release_of(&json!({"case": 7})), None);
+    }
+
+    #[test]
+    fn overlap_reads_the_names_of_all_releases() {
+        let read = |name: Value| Overlap::deserialize(name).ok();
+        assert_eq!(read(json!("unless_giving_up")), Some(Overlap::Always));
+        assert_eq!(read(json!("sometimes")), None);
+        for overlap in [Overlap::Always, Overlap::Never] {
+            assert_eq!(read(json!(overlap)), Some(overlap));
+        }
     }
 
     #[test]

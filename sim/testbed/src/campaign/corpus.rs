@@ -52,6 +52,11 @@ pub(crate) fn unique_name(artifact: &Artifact, case: &Case<Plan>) -> String {
     format!("{}-{:08x}.json", name.trim_end_matches(".json"), trial::hash(case) as u32)
 }
 
+/// Says that a stored failure was not tried again. `error` names its file.
+pub(crate) fn gap(error: impl std::fmt::Display) -> String {
+    format!("an earlier failure has not run: {error}; restore or delete that file")
+}
+
 impl<'a> Corpus<'a> {
     pub fn open(root: &Path, test: &'a Test, shard: Shard) -> Result<Self, Failure> {
         if root.exists() && !root.is_dir() {
@@ -77,12 +82,14 @@ impl<'a> Corpus<'a> {
         paths.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// The failures that the test can still have, the shrunk ones first.
-    pub fn failures(&self) -> Vec<Entry> {
+    /// The failures that the test can still have, the shrunk ones first. Adds to `gaps` for each file that cannot be read.
+    pub fn failures(&self, gaps: &mut Vec<String>) -> Vec<Entry> {
         let read = |file: PathBuf| {
-            let Artifact { found_by, mut case, violation, .. } =
-                Artifact::read(&file).map_err(|it| it.to_string())?;
-            self.check(&case.plan).map_err(|why| format!("{}: {why}", file.display()))?;
+            let artifact = Artifact::read(&file).map_err(|error| gaps.push(gap(error)));
+            let Artifact { found_by, mut case, violation, .. } = artifact.ok()?;
+            self.check(&case.plan)
+                .map_err(|why| warn(format_args!("skipped {}: {why}", file.display())))
+                .ok()?;
             // `in_flight` may have changed.
             if case.plan.outage().is_some() {
                 outage::choose_overlap(&self.test.config, &mut case.plan);
@@ -90,12 +97,9 @@ impl<'a> Corpus<'a> {
             let origin =
                 if file.to_string_lossy().ends_with(SHRUNK) { Origin::Shrunk } else { Origin::Corpus };
             let runs_twice = violation.is_some_and(|it| it.oracle == campaign::DETERMINISM);
-            Ok(Entry { trial: Trial { seed: found_by, origin, case }, file, runs_twice, guides: false })
+            Some(Entry { trial: Trial { seed: found_by, origin, case }, file, runs_twice, guides: false })
         };
-        let entries = self.files("json").into_iter().map(read);
-        let mut entries: Vec<_> = entries
-            .filter_map(|it| it.map_err(|why: String| warn(format_args!("skipped {why}"))).ok())
-            .collect();
+        let mut entries: Vec<_> = self.files("json").into_iter().filter_map(read).collect();
         entries.sort_by_key(|entry| entry.trial.origin != Origin::Shrunk);
         entries
     }

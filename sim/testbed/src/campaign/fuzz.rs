@@ -137,8 +137,8 @@ impl<W: Write> Campaign<'_, W> {
 
     fn run_corpus(&mut self) -> Result<(), Failure> {
         let Some(corpus) = &self.corpus else { return Ok(()) };
-        let (failures, plans) =
-            (corpus.failures(), self.guide.as_ref().map_or(Vec::new(), |_| corpus.plans()));
+        let failures = corpus.failures(&mut self.log.total.gaps);
+        let plans = self.guide.as_ref().map_or(Vec::new(), |_| corpus.plans());
         self.unused_plans = plans.iter().map(|entry| entry.trial.case.clone()).collect();
         let failures = self.run_entries(&failures, self.limit)? as u64;
         // The plans must not take much longer than the seeds that they guide.
@@ -167,7 +167,12 @@ impl<W: Write> Campaign<'_, W> {
             done += 1;
             this.progress.show(|| format!("{} of the corpus", count(done as u64, "run")));
             match outcome {
-                Err(error) => warn(format_args!("skipped a plan of {}: {error}", entry.file.display())),
+                Err(error) if entry.guides => {
+                    warn(format_args!("skipped a plan of {}: {error}", entry.file.display()))
+                }
+                Err(error) => {
+                    this.log.total.gaps.push(corpus::gap(format!("{}: {error}", entry.file.display())))
+                }
                 Ok(outcome) if outcome.violation.is_none() => {
                     if let Some(guide) = this.guide.as_mut().filter(|_| entry.guides) {
                         guide.learn(done as u64, trial.case, outcome);
@@ -272,7 +277,8 @@ impl<W: Write> Campaign<'_, W> {
     fn show_progress(&self) {
         let total = &self.log.total;
         if self.options.caller != Caller::Harness {
-            self.progress.show(|| format!("{}, {} failed", count(total.runs, "run"), total.failures.len()));
+            self.progress
+                .show(|| format!("{}, {} not passed", count(total.runs, "run"), total.failures.len()));
         }
     }
 

@@ -50,7 +50,7 @@ pub(crate) struct Tally {
     /// The states that a crash test has checked.
     #[serde(skip)]
     pub checked: Option<String>,
-    /// Whether other parts may exercise what this one has not, so that only `merge` can judge that.
+    /// Whether other parts may exercise what this one has not, so that only `merge` can report that.
     #[serde(skip)]
     pub is_part: bool,
     /// Each pattern in the test's `faults`, with the kinds that it enables.
@@ -157,7 +157,7 @@ pub(crate) fn conclude(
     }
     let missed = shortfall.map(|(verdict, _)| verdict);
     let verdicts = tallies.iter().flat_map(|tally| &tally.failures).map(|it| it.verdict);
-    Ok(verdicts.chain(missed).chain(incomplete).map(Verdict::exit_code).min().unwrap_or(0))
+    Ok(Verdict::worst_exit_code(verdicts.chain(missed).chain(incomplete)))
 }
 
 impl Default for Tally {

@@ -15,7 +15,8 @@ use crate::execution::request::Attachment;
 use crate::execution::test::Test;
 
 pub(super) fn run(tests: Vec<Test>) -> Result<ExitCode, Failure> {
-    let (mut trials, are_several) = (Vec::new(), tests.len() > 1);
+    let are_several = tests.len() > 1;
+    let mut trials = Vec::new();
     for test in tests.into_iter().map(Arc::new) {
         let name = test.config.name.clone();
         let directory = paths::regressions(&name);

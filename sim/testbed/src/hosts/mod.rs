@@ -35,7 +35,7 @@ pub(crate) use phases::Sessions;
 pub(crate) use runtime::spawn_thread;
 pub(crate) use shared::{STATICS_HINT, Shared};
 #[cfg(feature = "programs")]
-pub(crate) use warnings::is_crash;
+pub(crate) use warnings::{is_crash, is_error};
 
 /// The error of a server or a client. `?` converts any error into it, including an `anyhow::Error`.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;

@@ -19,6 +19,12 @@ pub(crate) fn is_crash(status: ExitStatus) -> bool {
     status.signal().is_some_and(|signal| CRASHES.contains(&signal))
 }
 
+/// Whether `status` is a failure that is no crash.
+#[cfg(feature = "programs")]
+pub(crate) fn is_error(status: ExitStatus) -> bool {
+    !status.success() && !is_crash(status)
+}
+
 impl Shared {
     pub fn warn(&self, observer: &mut Observer, host: Host, id: Id, text: &str) {
         observer.warn_of(self.node(host), id.with(format!("{}: {text}", self.lane(host))));

@@ -94,12 +94,11 @@ pub(crate) struct Plan {
 ///
 /// A workload that gives up may have been executed without its acknowledgement. A check that counts on every workload having
 /// succeeded would report that as lost or duplicated data.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Overlap {
-    /// They do. Release 0.1.8 stored the other name for a test without `in_flight`.
+    /// They do.
     #[default]
-    #[serde(alias = "unless_giving_up")]
     Always,
     /// The outage is the last fault, and waits until all workloads have ended.
     Never,

@@ -102,6 +102,9 @@ fn boot<'a>(
     let mut driver = Driver::boot(job, run.shared.clone(), supervisor, trace, Some(&launch::child_main))?;
     driver.kernel.limit_memory(installation.test.memory_limit());
     driver.supervisor.runner.iter().for_each(Runner::declare_commands);
+    for signal in &installation.test.signals {
+        run.shared.observe(|observer| _ = super::processes::signal_property(observer, *signal));
+    }
     let uses = run.volume_uses();
     for host in 0..run.shared.hosts() {
         let mounts = installation.all_mounts().chain(&installation.php_settings).cloned().collect();
@@ -231,6 +234,7 @@ impl<'a> Driver<'a, Programs<'a>> {
             observer.outcome.disk_operations = operations;
             observer.outcome.crash.check_ms = (kernel::now() - began) / MS;
         });
+        self.supervisor.runner.iter_mut().for_each(Runner::review_giving_up);
         Ok(())
     }
 

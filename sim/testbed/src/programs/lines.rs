@@ -1,11 +1,13 @@
 //! Keeps the end of what a program prints, for messages, and finds texts in its lines. A line may take several writes.
 
+use std::borrow::Cow;
+
 use crate::recording::output::is_sdk_banner;
 
 /// What precedes the output in a message.
 pub(super) const LAST_OUTPUT: &str = "; its last output was: ";
-/// A message quotes lines from this many bytes.
-const TAIL_BYTES: usize = 4_096;
+/// At least this many bytes of an output are kept. A chain of Python's tracebacks can fill a third of them.
+const TAIL_BYTES: usize = 32 << 10;
 /// The number of lines, and of characters in each, that a message quotes of a command.
 const COMMAND_QUOTE: (usize, usize) = (3, 200);
 /// An error that is more lines from the end probably has another cause.
@@ -21,26 +23,70 @@ fn is_frame(line: &str) -> bool {
         || ["Node.js v", "note: run with `RUST_BACKTRACE"].iter().any(|start| line.starts_with(start))
 }
 
+/// Whether a line introduces an error in Python or Rust, without saying which.
+fn is_heading(line: &str) -> bool {
+    let starts = ["Traceback (most recent", "During handling of the above", "The above exception was"];
+    starts.iter().any(|start| line.starts_with(start))
+        || (line.starts_with("thread '") && line.contains(" panicked at ") && line.ends_with(':'))
+}
+
+/// Whether a line is source code in a stack trace. Python prints that below its place, and Node.js with its place above a line of carets.
+fn is_source(lines: &[&str], place: usize) -> bool {
+    let is_carets = |line: &&str| line.contains('^') && line.trim().trim_matches('^').is_empty();
+    lines.iter().skip(place + 1).take(2).any(is_carets)
+        || (lines[place].starts_with("    ")
+            && lines[..place].last().is_some_and(|line| line.starts_with("  File \"")))
+}
+
+/// Keeps both ends of a text that has more than `limit` characters. The cause of an error is often at its end.
+pub(super) fn shortened(text: &str, limit: usize) -> String {
+    match text.chars().count() {
+        length if length <= limit => text.to_owned(),
+        length => {
+            text.chars().take(limit / 2).chain(['…']).chain(text.chars().skip(length - limit / 2)).collect()
+        }
+    }
+}
+
 /// The last bytes of an output.
 #[derive(Default)]
 pub(super) struct Tail {
     bytes: Vec<u8>,
-    /// Whether the command has received data from the network since its last words.
-    pub is_outdated: bool,
+    /// The length of `bytes` when the command has last received data from the network.
+    received_at: usize,
+    /// Whether the beginning of the output has been dropped.
+    pub is_truncated: bool,
 }
 
 impl Tail {
     pub fn add(&mut self, bytes: &[u8]) {
-        self.is_outdated &= !bytes.iter().any(u8::is_ascii_alphanumeric);
-        self.bytes.extend(&bytes[bytes.len().saturating_sub(TAIL_BYTES)..]);
+        self.bytes.extend(bytes);
         if self.bytes.len() > 2 * TAIL_BYTES {
-            self.bytes.drain(..self.bytes.len() - TAIL_BYTES);
+            self.is_truncated = true;
+            let dropped = self.bytes.drain(..self.bytes.len() - TAIL_BYTES).len();
+            self.received_at = self.received_at.saturating_sub(dropped);
         }
+    }
+
+    pub fn note_receipt(&mut self) {
+        self.received_at = self.bytes.len();
+    }
+
+    pub fn text(&self) -> Cow<'_, str> {
+        String::from_utf8_lossy(&self.bytes)
+    }
+
+    /// The output since the command has last received data, without stack frames and the source code in them.
+    pub fn last_words(&self) -> Vec<String> {
+        let text = String::from_utf8_lossy(&self.bytes[self.received_at..]);
+        let lines: Vec<&str> = text.lines().collect();
+        let words = (0..lines.len()).filter(|place| !is_frame(lines[*place]) && !is_source(&lines, *place));
+        words.map(|place| lines[place].to_owned()).collect()
     }
 
     /// The lines that say something. With `skips_stacks`, they end where a final stack trace begins.
     pub fn lines(&self, skips_stacks: bool) -> Vec<String> {
-        let text = String::from_utf8_lossy(&self.bytes);
+        let text = self.text();
         let mut lines: Vec<&str> = text
             .lines()
             .filter(|line| line.contains(char::is_alphanumeric) && !is_sdk_banner(line))
@@ -56,10 +102,24 @@ impl Tail {
             lines.truncate(go_stacks.or(of_node).unwrap_or(lines.len()));
             while lines.pop_if(|line| is_frame(line)).is_some() {}
         }
-        lines
-            .into_iter()
-            .map(|line| crate::secrets::hidden(line.trim()).chars().take(COMMAND_QUOTE.1).collect())
-            .collect()
+        lines.into_iter().map(quoted).collect()
+    }
+
+    /// The lines that report something of their own: all but those for which `is_known` holds, their indented continuations, and
+    /// stack traces.
+    pub fn other_lines(&self, is_known: impl Fn(&str) -> bool) -> Vec<String> {
+        let text = self.text();
+        let lines: Vec<&str> = text.lines().take_while(|line| !line.starts_with("goroutine ")).collect();
+        let (mut others, mut is_continuation) = (Vec::new(), false);
+        for (place, line) in lines.iter().enumerate().filter(|(_, line)| line.contains(char::is_alphanumeric))
+        {
+            is_continuation &= line.starts_with(char::is_whitespace);
+            is_continuation |= is_known(line) || is_heading(line);
+            if !(is_continuation || is_frame(line) || is_source(&lines, place) || is_sdk_banner(line)) {
+                others.push(quoted(line));
+            }
+        }
+        others
     }
 
     /// Adds the cause of a failure to a `quote` that lacks it.
@@ -78,7 +138,7 @@ impl Tail {
 
     /// Names the function in which a Go program has panicked, if it has.
     fn go_panic(&self) -> Option<String> {
-        let text = String::from_utf8_lossy(&self.bytes);
+        let text = self.text();
         let stack =
             text.lines().skip_while(|line| !(line.starts_with("goroutine ") && line.ends_with("[running]:")));
         // Each function is followed by an indented line with its file.
@@ -89,11 +149,20 @@ impl Tail {
         functions.find(|name| !is_runtime(name)).map(|name| format!(" | in {name}"))
     }
 
+    /// Whether Go's runtime has reported a signal such as `SIGSEGV`. The program then exits with status 2.
+    pub fn has_fatal_signal(&self) -> bool {
+        self.text().lines().any(|line| line.starts_with("[signal SIG"))
+    }
+
     /// Ends a message about a command with its last lines.
     pub fn quote(&self) -> String {
         let lines = self.lines(true);
         last_output(&lines[lines.len().saturating_sub(COMMAND_QUOTE.0)..].join(" | "))
     }
+}
+
+fn quoted(line: &str) -> String {
+    shortened(&crate::secrets::hidden(line.trim()), COMMAND_QUOTE.1)
 }
 
 fn last_output(text: &str) -> String {
@@ -167,6 +236,24 @@ mod tests {
             let mut lines = Lines::default();
             lines.add(2, format!("Error: ledger is short\n{stack}").as_bytes(), 0, |_, _| {});
             assert_eq!(lines.quote(), "; its last output was: Error: ledger is short");
+        }
+    }
+
+    #[test]
+    fn other_lines_omit_stack_traces_and_continuations_but_no_report() {
+        let python = "Traceback (most recent call last):\n  File \"a.py\", line 1\n    check()\n    ^^^^^^^\nValueError: short\n\n\
+                      During handling of the above exception, another exception occurred:\n\nTimeoutError: timed out\n";
+        let node = "/data/a.js:3\n  throw error;\n  ^\n\nError: timed out\n    at f (a.js:3:9) {\n  errno: -110\n}\n\nNode.js v26.0.0\n";
+        for (text, expected) in [
+            (python, &["ValueError: short"][..]),
+            (node, &[]),
+            ("thread 'main' (7) panicked at src/main.rs:2:5:\ntimed out\n", &[]),
+            ("psql: timed out\n\tIs it running?\n", &[]),
+            ("checking\n  short\ntimed out\n", &["checking", "short"]),
+        ] {
+            let mut tail = Tail::default();
+            tail.add(text.as_bytes());
+            assert_eq!(tail.other_lines(|line| line.contains("timed out")), expected);
         }
     }
 

@@ -7,7 +7,7 @@ use eraft_testbed_os::kernel;
 
 use super::periods::START_TIME;
 use super::run::Run;
-use crate::hosts::is_crash;
+use crate::hosts::is_error;
 use crate::lock::lock;
 
 /// The shortest pause before a restart. A longer one is checked at this interval.
@@ -16,8 +16,7 @@ pub(super) const RESTART_DELAY: Duration = Duration::from_millis(200);
 impl Run {
     /// Whether `status` is an error that a long outage may have caused. A main program's work has `began` now.
     pub(super) fn fails_during_outage(&self, began: u64, status: ExitStatus) -> bool {
-        let has_failed = !status.success() && !is_crash(status);
-        has_failed && lock(&self.inbox).periods.meets_outage(began, kernel::now())
+        is_error(status) && lock(&self.inbox).periods.meets_outage(began, kernel::now())
     }
 }
 

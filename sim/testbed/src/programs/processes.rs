@@ -18,9 +18,17 @@ use crate::description::programs::Signal;
 use crate::description::programs::containers::Restart;
 use crate::hosts::{Error, Excuse, Node, is_terminated, processes};
 use crate::lock::lock;
+use crate::recording::observer::Observer;
 use crate::recording::output::is_sdk_banner;
+use crate::recording::property::{Claim, Property};
 use crate::warnings::Id;
 use eraft_testbed_os::kernel::{self, Child, Host};
+
+/// A campaign must deliver each of the test's `signals` to a handler, just as it must run each command.
+pub(super) fn signal_property(observer: &mut Observer, signal: Signal) -> &mut Property {
+    let entry = observer.outcome.properties.entry(format!("signals: a handler of {}", signal.name()));
+    entry.or_insert_with(|| Property::new(Claim::Command, String::new()))
+}
 
 impl Launch {
     /// Returns the program's variables, given its table's `env`. Later ones replace earlier ones.
@@ -99,10 +107,10 @@ impl Launch {
             let signals = tokio::task::spawn_local(async move {
                 loop {
                     let (name, _) = listener.next_action().await;
-                    Signal::ALL
-                        .into_iter()
-                        .filter(|it| it.name() == name)
-                        .for_each(|it| child.signal_if_handled(it as i32));
+                    let signal = Signal::ALL.into_iter().find(|it| it.name() == name);
+                    if let Some(signal) = signal.filter(|it| child.signal_if_handled(*it as i32)) {
+                        listener.shared.observe(|observer| signal_property(observer, signal).evaluate(true));
+                    }
                 }
             });
             let status = tokio::task::spawn_blocking(move || child.wait()).await??;
@@ -229,11 +237,13 @@ impl Launch {
     }
 
     fn excuse(&self, run: &Run, host: Host, status: ExitStatus, excuse: Option<Excuse>) {
-        if let Some(excuse) = excuse {
-            run.shared.observe(|observer| {
-                run.shared.excuse_exit(observer, host, &self.arguments[0], status, excuse)
-            });
+        let Some(excuse) = excuse else { return };
+        let program = &self.arguments[0];
+        if !status.success() && lock(&run.lines).get(&host).is_some_and(|it| it.errors.has_fatal_signal()) {
+            let text = format!("{program} has crashed{}", run.quote_last_attempt(host));
+            return run.shared.observe(|observer| run.shared.warn(observer, host, Id::ExcusedCrash, &text));
         }
+        run.shared.observe(|observer| run.shared.excuse_exit(observer, host, program, status, excuse));
     }
 
     /// Starts a program that exchanges lines. Returns it with the sender of its input, which never blocks, and its output.

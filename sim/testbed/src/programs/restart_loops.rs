@@ -166,7 +166,7 @@ impl Driver<'_, Programs<'_>> {
                         String::new()
                     }
                 );
-                self.violate(*host, "exit", "restart loop", &text);
+                self.violate(*host, "exit", "restart loop", &(text + &Id::RestartLoop.tag()));
                 self.supervisor.reported_loop = Some(*host);
             }
             if (now - began) % START_TIME < POLL {

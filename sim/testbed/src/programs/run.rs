@@ -182,7 +182,7 @@ impl Run {
                 lock(&self.inbox).tails.get_mut(&(stream as u32)).into_iter().for_each(|tail| tail.add(bytes))
             }
             Event::Received(label) => {
-                lock(&self.inbox).tails.entry(label).and_modify(|tail| tail.is_outdated = true);
+                lock(&self.inbox).tails.entry(label).and_modify(Tail::note_receipt);
             }
             Event::Output(host, stream, bytes) => self.read_output(observer, host, stream, bytes),
             Event::Reported(host, description, bytes) => {

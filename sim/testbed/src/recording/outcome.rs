@@ -20,7 +20,7 @@ use crate::warnings::{Excuse, Level, Levels, Scope, Warning};
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Outcome {
     pub violation: Option<Violation>,
-    /// Whether `violation` only says that the run cannot be judged.
+    /// Whether `violation` only says that the run is undecided.
     pub is_undecided: bool,
     pub events: Events,
     /// The faults that began, by their positions in the plan. Those of a script come after the plan's.

@@ -80,7 +80,7 @@ catalogue! {
     GaveUp = "gave-up", Note, Run, Lenient,
         "A command has given up during a fault, in the way that the test declares.";
     OutageError = "outage-error", Undecided, Run, Lenient,
-        "A command has failed during a long outage, and the test does not say whether it has given up. Set `gives_up` and `in_flight`.";
+        "A command has failed during a long outage, a disk error or a shutdown, and the test does not say whether it has given up. Let it exit with status 75 when it does, or set `gives_up`, and set `in_flight`.";
     UnknownOutcome = "unknown-outcome", Undecided, Run, Lenient,
         "A check or a workload has failed after another workload had given up. Set `in_flight`.";
     StaysDown = "stays-down", Undecided, Run, Lenient,

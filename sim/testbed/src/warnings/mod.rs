@@ -70,7 +70,9 @@ impl Levels {
 
     /// The line that shows `warning` outside a summary, unless its level hides it.
     pub fn line(&self, Warning { id, text }: &Warning, has_details: bool) -> Option<String> {
-        let (level, text) = (self.of(*id), eraft_checker::internal::text::message(text));
+        // Only a campaign can tell whether every run has it.
+        let level = self.of(*id).min(if id.entry().scope == Scope::Run { Level::Deny } else { Level::Warn });
+        let text = eraft_checker::internal::text::message(text);
         level.is_shown(has_details).then(|| format!("{}: {text}{}", id.word(level), id.tag()))
     }
 }

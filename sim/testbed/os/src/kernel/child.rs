@@ -48,9 +48,9 @@ impl Child {
         if is_done { Ok(()) } else { Err(io::Error::last_os_error()) }
     }
 
-    /// Sends a signal, unless it would end the process, which may not have installed its handler yet.
-    pub fn signal_if_handled(self, signal: i32) {
-        entry::with(|state| state.signal_if_handled(self.number, signal));
+    /// Sends a signal, unless it would end the process, which may not have installed its handler yet. Returns whether it was sent.
+    pub fn signal_if_handled(self, signal: i32) -> bool {
+        entry::with(|state| state.signal_if_handled(self.number, signal))
     }
 
     /// Blocks until the process has exited.

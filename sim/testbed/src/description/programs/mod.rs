@@ -61,7 +61,7 @@ pub(crate) struct ProgramTest {
     pub fault_phase: Option<Time>,
     pub max_outage: Option<Time<0>>,
     pub in_flight: Option<bool>,
-    /// The texts by whose last line of output a command says that it has given up.
+    /// The texts by which the last output of a command says that it has given up.
     pub gives_up: Option<Vec<String>>,
     pub calm_phase: Option<Time>,
     pub recovers_within: Option<Time>,

@@ -92,7 +92,7 @@ impl ProgramTest {
         )?;
         for (number, text) in self.gives_up.iter().flatten().enumerate() {
             let is_specific = text.chars().filter(|it| it.is_alphanumeric()).count() >= GIVING_UP_LETTERS_MIN;
-            let message = r#"this text could match a failed assertion too; use words that only giving up prints, such as "timed out""#;
+            let message = r#"this text could match a failed assertion too; use words that only giving up prints, such as "connection refused""#;
             require(is_specific, Place::key("gives_up").then(number), message)?;
         }
         self.check_clients().and_then(|()| self.check_relations())

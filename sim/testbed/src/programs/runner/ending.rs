@@ -1,4 +1,4 @@
-//! Judges how a command has ended: it has succeeded, is excused, leaves the run undecided, or fails it.
+//! Classifies the exit of a command: it is a success, is excused, leaves the run undecided, or fails it.
 
 use std::process::ExitStatus;
 
@@ -6,15 +6,18 @@ use eraft_testbed_os::kernel::{self, Kernel};
 
 use super::{Runner, Running};
 use crate::description::commands::{Command, Stage};
-use crate::hosts::{Excuse, is_crash, processes};
+use crate::hosts::{Excuse, is_crash, is_error, is_terminated, processes};
 use crate::lock::lock;
 use crate::plan::MS;
+use crate::programs::giving_up::GIVING_UP_STATUS;
 use crate::programs::hangs;
-use crate::programs::lines::Tail;
+use crate::programs::lines::{Tail, shortened};
 use crate::warnings::Id;
 
 /// The range of the pause between two attempts, which grows with the time since the first.
 const RETRY_DELAY: (u64, u64) = (20 * MS, 1_000 * MS);
+/// The length of an undecided run's evidence and edit together. A longer message would be printed without its middle.
+const DOUBT_CHARS_MAX: usize = 980;
 
 impl Runner<'_> {
     pub(super) fn finish(&mut self, label: u32, result: Result<ExitStatus, String>) {
@@ -27,13 +30,27 @@ impl Runner<'_> {
         }
         let output = self.take_tail(label);
         let tail = output.with_cause(output.quote());
-        let (now, is_success) = (kernel::now(), result.as_ref().is_ok_and(ExitStatus::success));
+        let now = kernel::now();
         let status = result.as_ref().ok().copied();
+        let is_success = status.is_some_and(|it| it.success());
         let how = result.map_or_else(|error| format!("could not start: {error}"), processes::describe);
         self.draw_end(label, &how);
         let name = &command.name;
         let has_given_up = status.is_some_and(|it| self.declarations.is_giving_up(it, &output));
-        let excuse = self.excuse_of(&running, status, has_given_up);
+        // Disk errors and `SIGTERM` would excuse a workload's failed assertion too, so it must declare these failures.
+        let needs_declaration = running.queue.is_none()
+            && self.settings.crash_points.is_none()
+            && !has_given_up
+            && status.is_some_and(|it| is_error(it) && !is_terminated(it));
+        let mut excuse = self.excuse_of(&running, status, has_given_up);
+        let cause = match excuse.take_if(|it| needs_declaration && *it != Excuse::ChildKilled) {
+            Some(Excuse::DiskError) => Some("after an injected disk error"),
+            Some(_) => Some("during the shutdown of its host"),
+            None if self.is_outside_faults(&running) => None,
+            None => status
+                .filter(|it| self.run.fails_during_outage(running.since, *it))
+                .map(|_| "during or soon after a long outage"),
+        };
         let (host, shared) = (running.host, &self.shared);
         shared.observe(|observer| match excuse.zip(status) {
             Some((Excuse::GaveUp, _)) => shared.warn_of_excuse(
@@ -58,21 +75,15 @@ impl Runner<'_> {
             }
             None => {}
         });
-        let is_in_outage = !self.is_outside_faults(&running)
-            && status.is_some_and(|it| self.run.fails_during_outage(running.since, it));
-        let is_open = excuse.is_none() && is_in_outage && !self.declarations.are_complete();
-        if is_open {
-            self.doubt(
-                &running,
-                Id::OutageError,
-                "",
-                &format!("{how} during or soon after a long outage{tail}"),
-                &output,
-            );
+        let open_cause = cause.filter(|_| excuse.is_none() && !self.declarations.are_complete());
+        let is_open = open_cause.is_some();
+        if let Some(cause) = open_cause {
+            self.doubt(&running, Id::OutageError, "", &format!("{how} {cause}{tail}"), &output);
         }
         match running.queue {
             _ if is_success => {
                 self.record(command, |property| property.evaluate(true));
+                self.declarations.add_usual(&output);
                 self.warn_of_late_health(&running);
                 match running.queue {
                     Some(queue) => _ = self.pop(queue),
@@ -92,12 +103,36 @@ impl Runner<'_> {
             None if is_open || excuse == Some(Excuse::GaveUp) => self.has_unknown_outcome = true,
             None if excuse.is_some() => self.is_interrupted = true,
             None if has_given_up => {
-                self.fail(&running, "", &format!("has given up although no fault was active; it {how}{tail}"))
+                let hint = "if a server may still have been starting, give it a `ready` command";
+                self.fail(
+                    &running,
+                    "",
+                    &format!("has given up although no fault was active; it {how}{tail}; {hint}"),
+                )
             }
             _ if status.is_some_and(|it| !is_crash(it)) && self.may_have_met_unknown_outcome(&running) => {
                 self.doubt(&running, Id::UnknownOutcome, "", &format!("{how}{tail}"), &output)
             }
+            None if self.may_have_met_fault(&running) => {
+                self.fail(&running, "", &format!("{how}{tail}{}", self.declarations.hint(&output)))
+            }
             _ => self.fail(&running, "", &format!("{how}{tail}")),
+        }
+        if has_given_up
+            && excuse.is_some_and(|it| it != Excuse::NotReady)
+            && status.and_then(|it| it.code()) != Some(GIVING_UP_STATUS)
+        {
+            self.given_up.push((running, output));
+        }
+    }
+
+    /// Checks the earlier output of the commands that have given up. It must wait until each has succeeded after the faults.
+    pub fn review_giving_up(&mut self) {
+        for (running, output) in std::mem::take(&mut self.given_up) {
+            if let Some(objection) = self.declarations.objection(&output) {
+                let text = format!("ends with a text of `gives_up`, but {objection}");
+                self.doubt(&running, Id::OutageError, "", &text, &output);
+            }
         }
     }
 
@@ -143,12 +178,13 @@ impl Runner<'_> {
             && (stage.is_workload() || stage.is_final())
     }
 
-    /// Reports a failure that the test cannot judge. The next final command follows, as after a success.
+    /// Reports a failure that may or may not be a bug. The next final command follows, as after a success.
     fn doubt(&mut self, running: &Running, id: Id, class: &str, text: &str, output: &Tail) {
         let Command { name, stage, .. } = &self.settings.commands[running.command];
-        let warning = id.with(format!("`{name}` on {} {text}", self.shared.lane(running.host)));
-        let (node, class) = (self.shared.node(running.host), format!("{}: {name}{class}", stage.word()));
         let edit = self.declarations.edit(id, output);
+        let text = format!("`{name}` on {} {text}", self.shared.lane(running.host));
+        let warning = id.with(shortened(&text, DOUBT_CHARS_MAX.saturating_sub(edit.len())));
+        let (node, class) = (self.shared.node(running.host), format!("{}: {name}{class}", stage.word()));
         self.shared.observe(|observer| observer.doubt(node, &class, warning, &edit));
         if self.is_outside_faults(running) {
             self.pop(self.is_up.len());

@@ -79,6 +79,8 @@ pub(super) struct Runner<'a> {
     /// Whether a fault has ended a workload command.
     is_interrupted: bool,
     declarations: Declarations,
+    /// The commands that have given up by a text of `gives_up`, with their output.
+    given_up: Vec<(Running, Tail)>,
     /// Whether a workload has given up, or may have, so that its request may have taken effect without an acknowledgement.
     has_unknown_outcome: bool,
     /// Whether the run ends with an `eventually_` command, which waits for a workload only until its deadline.
@@ -107,6 +109,7 @@ impl<'a> Runner<'a> {
             faults_end: 0,
             is_interrupted: false,
             declarations,
+            given_up: Vec::new(),
             has_unknown_outcome: false,
             is_eventual: false,
         }

@@ -205,7 +205,7 @@ impl Observer {
         *count += usize::from(self.outcome.warnings.insert(id.with(text)));
     }
 
-    /// Records a failure that the test cannot judge, with the `edit` that would decide it. The run continues, and may still find a
+    /// Records a failure that may or may not be a bug, with the `edit` that would decide it. The run continues, and may still find a
     /// violation.
     #[cfg(feature = "programs")]
     pub fn doubt(&mut self, node: NodeId, class: &str, warning: Warning, edit: &str) {

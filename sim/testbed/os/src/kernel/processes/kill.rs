@@ -57,14 +57,15 @@ impl Processes {
     }
 
     /// Sends a signal only to a program that has a handler, or whose first thread blocks it for `sigwait`.
-    pub fn signal_if_handled(&mut self, number: usize, signal: i32) {
+    pub fn signal_if_handled(&mut self, number: usize, signal: i32) -> bool {
         let signal = Signal::from_kernel(signal);
         let is_blocked = |thread: &usize| signal.is_in(self.mask(*thread));
-        if self.actions_of(number).has_handler(signal.number)
-            || self.process(number).threads.first().is_some_and(is_blocked)
-        {
+        let is_handled = self.actions_of(number).has_handler(signal.number)
+            || self.process(number).threads.first().is_some_and(is_blocked);
+        if is_handled {
             self.send_signal(number, signal);
         }
+        is_handled
     }
 
     /// Sends `SIGTERM` to the programs of a host that have no parent, or no longer. The main program of a container gets its
@@ -85,8 +86,7 @@ impl Processes {
     pub fn labelled(&mut self, host: Host, label: u32) -> Vec<usize> {
         let mut programs = self.running_programs(host);
         programs.retain(|number| {
-            let thread = self.process(*number).threads.first().copied();
-            thread.is_some_and(|thread| self.traced_thread(thread).lineage.label == label)
+            self.process(*number).label == label && !self.process(*number).threads.is_empty()
         });
         programs
     }
@@ -97,12 +97,11 @@ impl Processes {
 
     /// Kills a random program that has a living parent. The child of `vfork` counts only once it has its own memory.
     pub fn kill_child(&mut self, host: Host, label_max: u32) -> Option<String> {
-        let label =
-            |number: usize| Some(self.traced[*self.process(number).threads.first()?].as_ref()?.lineage.label);
         let children = self.programs_of(host, |it| {
             self.parent(it).is_some()
                 && !self.tasks[it].shares_memory
-                && label(it).is_some_and(|it| it <= label_max)
+                && !self.process(it).threads.is_empty()
+                && self.process(it).label <= label_max
         });
         let child = *children.get(self.random().at(self.now()).below(children.len() as u64) as usize)?;
         let [name, parent] = [child, self.parent(child)?]

@@ -131,7 +131,7 @@ impl Processes {
             Random(0).at(label.into())
         };
         let lineage = &mut self.traced_thread(thread).lineage;
-        *lineage = Lineage::new(label, path);
+        *lineage = Lineage::new(path);
         lineage.is_launcher = true;
         self.tasks[number].main = is_main.then_some(number);
         if self.container(host).is_some() {

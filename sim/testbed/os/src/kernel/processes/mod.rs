@@ -217,7 +217,7 @@ impl Processes {
     pub fn last_call(&mut self, text: String) -> LastCall {
         let name = self.task().started_as.clone().unwrap_or_else(|| self.program_name(self.caller()));
         let thread = format!("{name}[{}]", self.own_thread().id);
-        LastCall { label: self.traced().lineage.label, thread, text }
+        LastCall { label: self.process(self.caller()).label, thread, text }
     }
 
     /// The programs of a host that have not been reaped.

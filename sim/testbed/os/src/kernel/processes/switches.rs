@@ -32,8 +32,6 @@ const WAITS: [i64; 10] = [
 /// The identity of a thread.
 #[derive(Default)]
 pub(super) struct Lineage {
-    /// The label of the [`Child`](crate::kernel::Child) from which it descends.
-    pub label: u32,
     /// Whether it still runs the code that starts a program, which has no switches.
     pub is_launcher: bool,
     path: u64,
@@ -42,13 +40,13 @@ pub(super) struct Lineage {
 }
 
 impl Lineage {
-    pub fn new(label: u32, path: Random) -> Self {
-        Self { label, path: path.0, ..Self::default() }
+    pub fn new(path: Random) -> Self {
+        Self { path: path.0, ..Self::default() }
     }
 
     pub fn child(&mut self) -> Self {
         self.children += 1;
-        Self::new(self.label, Random(self.path).at(!self.children))
+        Self::new(Random(self.path).at(!self.children))
     }
 
     fn next_point(&mut self, number: i64) -> u64 {
