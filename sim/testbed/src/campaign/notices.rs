@@ -78,7 +78,7 @@ pub(crate) fn lines(notices: &[Notice], has_details: bool) -> Vec<(&'static str,
         (true, Some(notes)) => lines.push(("details", format!("--details adds {notes}"))),
         (false, notes) => {
             let more = notes.map(|notes| format!(" and {notes}")).unwrap_or_default();
-            lines.push(("details", format!("--details adds help{more}; a test can allow or deny each [ID]")));
+            lines.push(("details", format!("--details adds help{more}")));
         }
     }
     lines

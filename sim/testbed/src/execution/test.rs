@@ -308,6 +308,7 @@ impl Test {
             page.title = format!("{}, {word} {}", self.config.name, case.seed);
             (page.violation, page.story, page.again) =
                 (outcome.violation.clone(), story::of(&case.plan, &outcome), again.clone());
+            page.title += if outcome.is_undecided { ", undecided" } else { "" };
             if let Some((violation, advice)) = page.violation.as_mut().zip(advice.as_ref()) {
                 violation.message += &format!("; {advice}");
             }

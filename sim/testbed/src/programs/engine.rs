@@ -216,6 +216,9 @@ impl<'a> Driver<'a, Programs<'a>> {
         if !(health.is_empty() && workloads.is_empty() && checks.is_empty()) {
             self.await_servers()?;
         }
+        if workloads.is_empty() && checks.is_empty() {
+            self.supervisor.runner.iter().for_each(Runner::doubt_recovery);
+        }
         if !workloads.is_empty() {
             self.run_commands(|runner, _| runner.enqueue(health.drain(..)))?;
             self.run_commands(|runner, _| runner.invoke(&workloads))?;

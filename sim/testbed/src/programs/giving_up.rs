@@ -43,13 +43,8 @@ pub(super) struct Declarations {
     in_flight: Option<bool>,
     /// Whether the settings are in a Compose file.
     is_yaml: bool,
-    /// The [`shape`] of each line that a successful command of this run has printed.
+    /// The lines that successful commands of this run have printed.
     usual_lines: BTreeSet<String>,
-}
-
-/// A line without the words that have digits, such as counters, keys and times.
-fn shape(line: &str) -> String {
-    line.split_whitespace().filter(|word| !word.contains(char::is_numeric)).collect::<Vec<_>>().join(" ")
 }
 
 fn contains_any(line: &str, texts: &[impl AsRef<str>]) -> bool {
@@ -57,12 +52,15 @@ fn contains_any(line: &str, texts: &[impl AsRef<str>]) -> bool {
     texts.iter().any(|text| line.contains(text.as_ref()))
 }
 
+fn names_assertion(output: &Tail) -> bool {
+    contains_any(&output.text(), &["assertionerror", "assertion failed"])
+}
+
 /// Whether `output` ends with one of `texts`, and names no failed assertion.
 ///
 /// A command that retries prints such texts too. If it has received data since, it may have failed a silent assertion.
 fn ends_with(output: &Tail, texts: &[impl AsRef<str>]) -> bool {
-    output.last_words().iter().any(|line| contains_any(line, texts))
-        && !contains_any(&output.text(), &["assertionerror", "assertion failed"])
+    output.last_words().iter().any(|line| contains_any(line, texts)) && !names_assertion(output)
 }
 
 impl Declarations {
@@ -78,14 +76,14 @@ impl Declarations {
 
     /// Whether a command says that it has given up.
     pub fn is_giving_up(&self, status: ExitStatus, output: &Tail) -> bool {
-        status.code() == Some(GIVING_UP_STATUS)
+        (status.code() == Some(GIVING_UP_STATUS) && !names_assertion(output))
             || (is_error(status) && self.texts.as_ref().is_some_and(|texts| ends_with(output, texts)))
     }
 
     /// Notes the output of a command that has succeeded.
     pub fn add_usual(&mut self, output: &Tail) {
         if self.texts.as_ref().is_some_and(|texts| !texts.is_empty()) {
-            self.usual_lines.extend(output.other_lines(|_| false).iter().map(|line| shape(line)));
+            self.usual_lines.extend(output.other_lines(|_| false));
         }
     }
 
@@ -93,7 +91,7 @@ impl Declarations {
     /// times out.
     pub fn objection(&self, output: &Tail) -> Option<String> {
         let others = output.other_lines(|line| contains_any(line, self.texts.as_deref().unwrap_or_default()));
-        match others.iter().find(|line| !self.usual_lines.contains(&shape(line))) {
+        match others.iter().find(|line| !self.usual_lines.contains(*line)) {
             Some(line) => Some(format!("has printed `{line}`, unlike any command that has succeeded")),
             None => output.is_truncated.then(|| "has printed more than the testbed keeps".to_owned()),
         }
@@ -109,16 +107,17 @@ impl Declarations {
     }
 
     fn giving_up_edit(&self, output: &Tail) -> String {
-        let status = "let it exit with status 75 when it gives up";
+        let status =
+            "let it exit with status 75 when it gives up, but not when a clean-up follows another failure";
         match &self.texts {
-            Some(_) => format!("{status}, or add the line that it prints only then to `gives_up`"),
+            Some(_) => status.to_owned(),
             None => match USUAL_TEXTS.iter().find(|texts| ends_with(output, texts)) {
                 Some(texts) => format!(
-                    "set {}, if only giving up prints these. If a clean-up can print them too, {status} instead",
+                    "set {}, if no assertion and no clean-up prints these. Otherwise {status}",
                     self.setting("gives_up", &format!("{texts:?}"))
                 ),
                 None => format!(
-                    "{status} and set {}, or list there a text that only giving up prints, and no assertion",
+                    "{status}, and set {}, or list there a text that only giving up prints, and no assertion",
                     self.setting("gives_up", "[]"),
                 ),
             },
@@ -180,6 +179,7 @@ mod tests {
         ] {
             assert!(!gives_up(1, &tail(text)), "{text}");
         }
+        assert!(!gives_up(75, &tail("AssertionError: short")));
         assert!(!gives_up(0, &tail("timed out")));
         assert!(!declared.is_giving_up(ExitStatus::from_raw(11), &tail("timed out")));
 
@@ -193,10 +193,10 @@ mod tests {
     fn objection_quotes_a_line_that_no_success_has_printed() {
         let test = ProgramTest { gives_up: Some(vec!["timed out".to_owned()]), ..ProgramTest::default() };
         let mut declared = Declarations::new("test.toml", &test);
-        declared.add_usual(&tail("put k1 in 3ms\n"));
-        assert_eq!(declared.objection(&tail("put k7 in 12ms\ntimed out\ntimed out\n")), None);
-        let wrong = declared.objection(&tail("put k7 in 12ms\nk7 is missing\ntimed out\n"));
-        assert!(wrong.unwrap().contains("`k7 is missing`"));
+        declared.add_usual(&tail("k7 is 100\n"));
+        assert_eq!(declared.objection(&tail("k7 is 100\ntimed out\ntimed out\n")), None);
+        let wrong = declared.objection(&tail("k7 is 100\nk7 is 0\ntimed out\n"));
+        assert!(wrong.unwrap().contains("`k7 is 0`"));
         assert!(
             declared.objection(&tail(&format!("k7 is missing\n{}", "timed out\n".repeat(9_999)))).is_some()
         );

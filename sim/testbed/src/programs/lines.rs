@@ -23,10 +23,16 @@ fn is_frame(line: &str) -> bool {
         || ["Node.js v", "note: run with `RUST_BACKTRACE"].iter().any(|start| line.starts_with(start))
 }
 
-/// Whether a line introduces an error in Python or Rust, without saying which.
-fn is_heading(line: &str) -> bool {
-    let starts = ["Traceback (most recent", "During handling of the above", "The above exception was"];
+/// Whether a line accompanies an error of Python, Node.js, Rust or a shell, without saying which.
+fn is_boilerplate(line: &str) -> bool {
+    let starts = [
+        "Traceback (most recent",
+        "During handling of the above",
+        "The above exception was",
+        "Emitted 'error' event on",
+    ];
     starts.iter().any(|start| line.starts_with(start))
+        || line == "Terminated"
         || (line.starts_with("thread '") && line.contains(" panicked at ") && line.ends_with(':'))
 }
 
@@ -105,17 +111,20 @@ impl Tail {
         lines.into_iter().map(quoted).collect()
     }
 
-    /// The lines that report something of their own: all but those for which `is_known` holds, their indented continuations, and
+    /// The lines that report something of their own: all but those for which `is_known` holds, their further indented continuations, and
     /// stack traces.
     pub fn other_lines(&self, is_known: impl Fn(&str) -> bool) -> Vec<String> {
         let text = self.text();
         let lines: Vec<&str> = text.lines().take_while(|line| !line.starts_with("goroutine ")).collect();
-        let (mut others, mut is_continuation) = (Vec::new(), false);
+        let mut others = Vec::new();
+        let mut known_indent = None;
         for (place, line) in lines.iter().enumerate().filter(|(_, line)| line.contains(char::is_alphanumeric))
         {
-            is_continuation &= line.starts_with(char::is_whitespace);
-            is_continuation |= is_known(line) || is_heading(line);
-            if !(is_continuation || is_frame(line) || is_source(&lines, place) || is_sdk_banner(line)) {
+            let indent = line.len() - line.trim_start().len();
+            known_indent = known_indent.filter(|known| indent > *known);
+            known_indent = known_indent.or((is_known(line) || is_boilerplate(line)).then_some(indent));
+            if !(known_indent.is_some() || is_frame(line) || is_source(&lines, place) || is_sdk_banner(line))
+            {
                 others.push(quoted(line));
             }
         }
@@ -249,6 +258,7 @@ mod tests {
             (node, &[]),
             ("thread 'main' (7) panicked at src/main.rs:2:5:\ntimed out\n", &[]),
             ("psql: timed out\n\tIs it running?\n", &[]),
+            ("    timed out\n    short\n", &["short"]),
             ("checking\n  short\ntimed out\n", &["checking", "short"]),
         ] {
             let mut tail = Tail::default();

@@ -8,6 +8,7 @@ use super::contents::{Contents, TEMPLATES};
 use super::launch::Launch;
 use crate::description::commands::{Command, Stage};
 use crate::description::programs::{Hosts, Invalid, Place};
+use crate::spelling::similar;
 
 const PREFIXES: [(&str, Stage); 7] = [
     ("first_", Stage::OneFirst),
@@ -43,6 +44,15 @@ pub(super) fn commands(
     for (path, permissions) in files {
         let file = name_of(&path);
         let Some(&(_, stage)) = PREFIXES.iter().find(|(prefix, _)| file.starts_with(prefix)) else {
+            // Other files are helpers, but a misspelled command would never run.
+            let mut starts =
+                file.match_indices('_').map(|(at, _)| &file[..=at]).filter(|_| permissions & 0o100 != 0);
+            if let Some(prefix) = starts.find_map(|start| similar(start, PREFIXES.map(|(prefix, _)| prefix)))
+            {
+                return Err(place.invalid(format!(
+                    "the template's file {file} would never run; let its name begin with `{prefix}`, or with `helper_` if it is no command"
+                )));
+            }
             continue;
         };
         let template = path.parent().filter(|_| !is_copied).map(name_of);

@@ -63,7 +63,7 @@ catalogue! {
     Unreached = "unreached", Undecided, Run, Lenient,
         "A command has succeeded in no run, or no run has reached an `always` property. Run more seeds, or change the workloads or `faults` so that runs get there.";
     NoSuccess = "no-success", Undecided, Run, Strict,
-        "No operation of one kind has succeeded in the whole campaign. `replay` shows the errors of the clients.";
+        "No operation of one kind has succeeded in the whole campaign, or nothing has succeeded after the faults of a run. `replay` shows the errors of the clients.";
     IdleInjection = "idle-injection", Undecided, EveryRun, Strict,
         "A fault that the test scripts or names has never taken full effect. Change its hosts or its time, or remove it.";
     UntestedOperations = "untested-operations", Undecided, Run, Strict,

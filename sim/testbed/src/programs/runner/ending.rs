@@ -12,6 +12,7 @@ use crate::plan::MS;
 use crate::programs::giving_up::GIVING_UP_STATUS;
 use crate::programs::hangs;
 use crate::programs::lines::{Tail, shortened};
+use crate::recording::observer::WORLD;
 use crate::warnings::Id;
 
 /// The range of the pause between two attempts, which grows with the time since the first.
@@ -103,11 +104,16 @@ impl Runner<'_> {
             None if is_open || excuse == Some(Excuse::GaveUp) => self.has_unknown_outcome = true,
             None if excuse.is_some() => self.is_interrupted = true,
             None if has_given_up => {
-                let hint = "if a server may still have been starting, give it a `ready` command";
+                let has_ready = self.settings.commands.iter().any(|it| it.stage == Stage::Ready);
+                let hint = if has_ready {
+                    ""
+                } else {
+                    "; if a server may still have been starting, give it a `ready` command"
+                };
                 self.fail(
                     &running,
                     "",
-                    &format!("has given up although no fault was active; it {how}{tail}; {hint}"),
+                    &format!("has given up although no fault was active; it {how}{tail}{hint}"),
                 )
             }
             _ if status.is_some_and(|it| !is_crash(it)) && self.may_have_met_unknown_outcome(&running) => {
@@ -133,6 +139,16 @@ impl Runner<'_> {
                 let text = format!("ends with a text of `gives_up`, but {objection}");
                 self.doubt(&running, Id::OutageError, "", &text, &output);
             }
+        }
+    }
+
+    /// Reports that no command follows a workload that has given up, as a singleton, which cannot be repeated.
+    pub fn doubt_recovery(&self) {
+        if self.has_unknown_outcome && !self.shared.observe(|it| it.has_finding()) {
+            let text =
+                "a workload has given up, and no later command has shown that the programs have recovered";
+            let edit = "add a `check`, or an `eventually_` command to the template";
+            self.shared.observe(|observer| observer.doubt(WORLD, "", Id::NoSuccess.with(text), edit));
         }
     }
 
