@@ -10,6 +10,7 @@ use crate::engine::{Contradiction, OperationOf, Violation};
 use crate::history::{Failed, History, Operation, Position};
 use crate::model::{Class, Content, Model, Reveal};
 use crate::models::register::{RegisterOp, RegisterRet};
+use crate::models::store::{Store, StoreHistory};
 use crate::report::{Evidence, Report, Role, Verdict, counted};
 use crate::sorted::by_rank;
 use crate::value::Value;
@@ -381,4 +382,27 @@ pub(crate) fn explain_nil_read(report: &mut Report, history: &History<RegisterOp
              result and accepts it in any state; if the result is unknown, record the read as :info or :fail",
         );
     }
+}
+
+/// Names the store's promise that a violation breaks, if it is more specific than linearizability.
+pub(crate) fn name_promise(report: &mut Report, model: &Store, history: &StoreHistory) {
+    let Some(suspect) = unplaceable::<Store>(report, history) else { return };
+    let core: Vec<_> = report.core.iter().filter_map(|evidence| evidence.find(&history.operations)).collect();
+    let (Some(diagnosis), Some(partition), Some(reason)) =
+        (model.diagnose(history, &core), &report.partition, &mut report.reason)
+    else {
+        return;
+    };
+    let start = format!("{partition}: not linearizable: ");
+    let Some(proof) = diagnosis.proof else {
+        *reason = reason.replacen(&start, &format!("{start}{}: ", diagnosis.sentence), 1);
+        return;
+    };
+    let others: Vec<_> = proof.into_iter().map(|number| &history.operations[number]).collect();
+    *reason = format!("{start}{}: {}", diagnosis.sentence, name(model, suspect));
+    if !others.is_empty() {
+        *reason += &format!(" conflicts with {}", listed(model, &others));
+    }
+    report.core.truncate(1);
+    report.core.extend(others.into_iter().map(|other| evidence(model, Role::Conflict, other)));
 }

@@ -28,7 +28,7 @@ use std::io::{self, BufRead, Read, Write};
 
 use crate::check::minimize::minimize;
 use crate::check::{Options, check, linearize};
-use crate::evidence::{explain_nil_read, suspect_failed, suspect_initial};
+use crate::evidence::{explain_nil_read, name_promise, suspect_failed, suspect_initial};
 use crate::history::History;
 use crate::models::ModelKind;
 use crate::models::bank::{Bank, BankOp, BankRet};
@@ -168,6 +168,9 @@ impl AnyHistory {
                 Verdict::Linearizable => model.leave_undecided(history, &mut report),
                 _ => report = Report { unknown: report.unknown, ..second },
             }
+        }
+        if let (AnyHistory::Store(model, history), Verdict::Violation) = (self, report.verdict) {
+            name_promise(&mut report, model, history);
         }
         report
     }

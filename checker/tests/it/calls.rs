@@ -128,6 +128,18 @@ fn put_for(ttl_ms: u64) -> Json {
     json!({"op": "put", "value": "v", "ttl_ms": ttl_ms})
 }
 
+/// Adds each kind of call that succeeds only if the lease "a" is alive. The call starts at `time`.
+fn uses_of_lease(log: &Log, time: u64) -> [Log; 3] {
+    let log = || log.clone().get(0, "other", Json::Null);
+    let put = json!({"then": [{"op": "put", "key": "other", "value": "v", "lease": "a"}]});
+    let lock = json!({"f": "lock", "key": "other", "value": "v", "lease": "a"});
+    [
+        log().renew(time, "a", json!({"lease": "a", "ttl_ms": 10_000})),
+        log().transact(time, put, true, json!([])),
+        log().call([time, time + 1], lock, json!({"token": 50})),
+    ]
+}
+
 /// The lease "a" holds the lock with the token 10 until at least 9 s. The lease "b" lasts a minute.
 fn held() -> Log {
     Log::of(&["k"]).grant(0, "a", 10_000).grant(0, "b", 60_000).lock([10, 11], "a", 10)
@@ -408,6 +420,29 @@ fn command_exits_with_0_only_if_a_result_follows_a_write() {
             assert_eq!(output.status.code(), Some(code), "{options:?} {output:?}");
         }
     }
+}
+
+#[test]
+fn lease_stays_ended_after_an_acknowledged_revocation() {
+    let revoked =
+        |returned, result| held().call([20, returned], json!({"f": "revoke", "lease": "a"}), result);
+    for log in uses_of_lease(&revoked(21, json!({})), 30) {
+        assert_explains(&log.expect(Violation), "lease a was alive again");
+        assert_eq!(merged(&[log.text()], 5).verdict, Violation);
+        assert_eq!(merged(&[log.text()], 9).verdict, Linearizable);
+    }
+    for earlier in [revoked(40, json!({})), revoked(0, Json::Null)] {
+        uses_of_lease(&earlier, 30).iter().for_each(|log| _ = log.expect(Linearizable));
+    }
+}
+
+#[test]
+fn revoked_lease_may_appear_in_a_repeated_call_or_an_unused_branch() {
+    let leased = || json!({"op": "put", "key": "k", "value": "v", "lease": "a"});
+    let revoked = held().write(15, leased(), Some("i"), 12).revoke(20, "a");
+    revoked.clone().write(30, leased(), Some("i"), 12).expect(Linearizable);
+    let unused = json!({"compare": [{"key": "k", "exists": true}], "then": [leased()]});
+    revoked.transact(30, unused, false, json!([])).expect(Linearizable);
 }
 
 #[test]

@@ -1,15 +1,18 @@
 //! eraft's store as its clients record it: transactions, versions, times to live, leases, locks and idempotency keys.
 //!
 //! A recorder only writes down each request and reply (`call`). `resolve` derives from the whole history what the store has
-//! promised for each call, and `state` executes the calls. `doubt` decides between a violation and an undecided verdict.
+//! promised for each call, and `state` executes the calls. `refute` finds the replies that no state can explain. `doubt` decides between
+//! a violation and an undecided verdict.
 //!
 //! A lock is the creation of a missing key with a lease, and its fencing token is that write's version. A value cannot vanish before
 //! its deadline and versions rise, so a lock has one holder at a time and rising tokens.
 
 pub(crate) mod call;
 mod deadlines;
+mod diagnose;
 mod doubt;
 pub(crate) mod plain;
+mod refute;
 mod repeats;
 pub(crate) mod resolve;
 mod state;
@@ -25,6 +28,7 @@ use crate::value::Value;
 use call::{Calls, Executed, Reply, Request};
 use deadlines::{Deadline, UNBOUNDED};
 use doubt::Doubt;
+use refute::Refutation;
 use state::{Access, Cell, Change, Condition, Effect, Execution, Waiter, World};
 
 pub(crate) type StoreHistory = History<StoreOp, StoreRet>;
@@ -103,6 +107,8 @@ pub struct StoreOp {
     ends_by: Option<u64>,
     /// Why the call may have had no effect, despite its reply.
     doubt: Option<Doubt>,
+    /// Set if the recorded reply is impossible in every state.
+    refutation: Option<Refutation>,
 }
 
 impl StoreOp {
@@ -136,7 +142,7 @@ impl StoreOp {
             Some(KvOp::Delete { .. }) => ret.is_none_or(|ret| ret.executed.results.is_empty()),
             _ => false,
         };
-        is_blind && self.group.may_forget() && !ret.is_some_and(has_version)
+        is_blind && self.group.may_forget() && self.refutation.is_none() && !ret.is_some_and(has_version)
     }
 }
 
@@ -148,6 +154,8 @@ enum Action {
     Waits,
     /// Is rejected because this lease has ended.
     FindsEnded(Value, Deadline),
+    /// Renews this lease. Only a refuted renewal is an operation.
+    Renews(Value),
     /// Repeats a call that got a different result.
     Contradicts,
 }
@@ -276,7 +284,7 @@ impl Store {
         let accesses = op.action.accesses();
         let is_possible = |succeeded: &bool| match ret {
             _ if op.ends_by.is_some_and(|end| end < world.started) => false,
-            Some(ret) => ret.executed.succeeded == *succeeded,
+            Some(ret) => op.refutation.is_none() && ret.executed.succeeded == *succeeded,
             None => accesses.iter().any(|it| it.writes(*succeeded) || *succeeded && it.initial.is_some()),
         };
         let changes = |succeeded| {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
 
-use super::call::{Call, Executed, Item, Reply, Transaction, Verb, read_by};
+use super::call::{Call, Executed, Item, Reply, Request, Transaction, Verb, read_by};
 use super::deadlines::Clock;
 use super::doubt::Doubt;
 use crate::value::Value;
@@ -20,6 +20,25 @@ pub(super) struct Merged<'a> {
     pub(super) doubt: Option<Doubt>,
     /// Whether the call is a repetition that got another result than the first one.
     pub(super) contradicts: bool,
+}
+
+impl Merged<'_> {
+    /// The result of a transaction that is known to have been executed between the call's invocation and its completion.
+    pub(super) fn certain_result(&self) -> Option<&Executed> {
+        executed(&self.call).filter(|_| self.doubt.is_none() && !self.contradicts)
+    }
+
+    /// The leases that the reply proves to have been alive at some time after the invocation.
+    pub(super) fn live_leases(&self) -> Vec<&str> {
+        match (&*self.call.op, self.call.ret(), self.certain_result()) {
+            (Request::Transact(it), _, Some(result)) => {
+                let puts = it.branch(result.succeeded).iter().filter(|step| step.op == Verb::Put);
+                puts.filter_map(|step| step.lease.as_deref()).collect()
+            }
+            (request, Some(Reply::Token(_) | Reply::Lasts { .. }), _) => request.leases(),
+            _ => Vec::new(),
+        }
+    }
 }
 
 /// Returns the operations in the order of their invocations. `doubt` applies to a key's first use in the history.

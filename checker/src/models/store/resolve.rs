@@ -8,6 +8,7 @@ use serde_json::Number;
 use super::call::{Call, Calls, Compare, Executed, Item, Reply, Request, Step, Transaction, Verb, read_by};
 use super::deadlines::{Clock, Deadline, Deadlines, NEVER};
 use super::doubt::Doubt;
+use super::refute::{Refutation, refutations};
 use super::repeats::{self, Merged};
 use super::state::{Access, Condition, Effect, Sequence, Waiter};
 use super::{Action, Facts, Group, Origin, Store, StoreHistory, StoreOp, StoreRet};
@@ -29,6 +30,7 @@ pub(crate) fn resolve(calls: Arc<Calls>, origin: Origin, clock_error: Option<u64
     }
     let resolver = Resolver {
         values: values_by_version(&calls),
+        refutations: refutations(&merged, &deadlines.clock),
         first_reads: by_key.values().flat_map(|calls| first_reads(calls, &deadlines.clock)).collect(),
         deadlines,
     };
@@ -37,7 +39,7 @@ pub(crate) fn resolve(calls: Arc<Calls>, origin: Origin, clock_error: Option<u64
     let actions: Vec<_> = merged.iter().filter_map(|it| Some((it, resolver.action(it)?))).collect();
     let groups = groups(&actions, &waiters);
     let group_of = |request: &Request, action: &Action| match (action, request.keys().first()) {
-        (Action::FindsEnded(lease, _), _) => Group::of_lease(lease),
+        (Action::FindsEnded(lease, _) | Action::Renews(lease), _) => Group::of_lease(lease),
         (_, Some(key)) => groups.get(key).cloned().unwrap_or_else(|| Group::of_key(key)),
         (_, None) => Group::default(),
     };
@@ -63,6 +65,7 @@ struct Resolver<'a> {
     values: BTreeMap<(&'a Value, u64), &'a Value>,
     /// The invocation events of the reads that may give a key's initial value.
     first_reads: BTreeSet<usize>,
+    refutations: BTreeMap<usize, Refutation>,
 }
 
 impl Resolver<'_> {
@@ -76,6 +79,9 @@ impl Resolver<'_> {
                     request.leases().into_iter().map(known).collect::<Option<_>>()?;
                 let (lease, deadline) = leases.into_iter().min_by_key(|(_, deadline)| deadline.at)?;
                 Action::FindsEnded(lease, deadline)
+            }
+            (Request::Renew { lease }, ..) if self.refutations.contains_key(&call.invoked.event) => {
+                Action::Renews(lease.as_str().into())
             }
             (Request::Lock { .. }, None, _) => Action::Waits,
             (request, reply, _) => Action::Executes(self.accesses(request, call.invoked, reply)?),
@@ -103,7 +109,13 @@ impl Resolver<'_> {
             }
         };
         let start = clock.start(call.invoked);
-        let op = StoreOp { start, doubt: merged.doubt, ..StoreOp::new(call.op.clone(), group, action) };
+        let refutation = self.refutations.get(&call.invoked.event).cloned();
+        let op = StoreOp {
+            start,
+            doubt: merged.doubt,
+            refutation,
+            ..StoreOp::new(call.op.clone(), group, action)
+        };
         Operation { process: call.process, op, invoked: call.invoked, outcome, index: call.index }
     }
 
@@ -310,6 +322,6 @@ impl StoreOp {
     fn new(request: Arc<Request>, group: Group, action: Action) -> StoreOp {
         let plain: Option<KvOp> = request.transaction().and_then(super::plain::op);
         let plain = plain.filter(|_| matches!(action, Action::Executes(_)));
-        StoreOp { request, group, action, plain, start: 0, ends_by: None, doubt: None }
+        StoreOp { request, group, action, plain, start: 0, ends_by: None, doubt: None, refutation: None }
     }
 }

@@ -45,6 +45,7 @@ pub(super) fn call(model: &Store, op: &StoreOp, ret: Option<&StoreRet>) -> Strin
     let answer = match (executed, &op.action, &*op.request) {
         (None, ..) => "unknown".to_owned(),
         (_, Action::FindsEnded(..), _) => "the lease has ended".to_owned(),
+        (_, _, Request::Renew { .. }) => "ok".to_owned(),
         (Some(executed), Action::Contradicts, Request::Transact(it)) => {
             format!(
                 "{}, unlike the result of an earlier call with this idempotency key",
@@ -151,6 +152,6 @@ pub(super) fn group(group: &Group) -> String {
 }
 
 /// Formats a time since the start of the history.
-fn time(nanoseconds: u64) -> String {
+pub(super) fn time(nanoseconds: u64) -> String {
     format!("{:.3} s", Duration::from_nanos(nanoseconds).as_secs_f64())
 }
