@@ -446,6 +446,20 @@ fn revoked_lease_may_appear_in_a_repeated_call_or_an_unused_branch() {
 }
 
 #[test]
+fn revocation_excuses_no_second_holder_while_the_lease_is_proved_alive() {
+    for result in [Json::Null, json!({})] {
+        let revoking = held().call([20, 100], json!({"f": "revoke", "lease": "a"}), result);
+        let taken_over = revoking.lock([30, 40], "b", 11);
+        taken_over.clone().renew(50, "a", Json::Null).expect(Linearizable);
+        uses_of_lease(&taken_over, 35).iter().for_each(|log| _ = log.expect(Linearizable));
+        for log in uses_of_lease(&taken_over, 50) {
+            log.expect(Violation);
+            assert_eq!(merged(&[log.text()], 10).verdict, Linearizable);
+        }
+    }
+}
+
+#[test]
 fn malformed_calls_are_rejected() {
     let text = held().get(20, "k", json!("a")).text();
     for (right, wrong, message) in [

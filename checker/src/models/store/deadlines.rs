@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::call::{Calls, Item, Reply, Request, Step, UNNAMED_LEASE};
 use super::doubt::Doubt;
+use super::repeats::Merged;
 use crate::history::Position;
 
 /// The deadline of a permanent value.
@@ -116,12 +117,13 @@ pub(super) struct Deadlines<'a> {
     pub(super) clock: Clock,
     /// The latest promise for each lease. A successful renewal also proves that the lease had not ended earlier.
     promised: BTreeMap<&'a str, Deadline>,
-    /// The first invocation that may have revoked each lease.
+    /// The earliest time at which a revocation of each lease can have taken effect: after the first one was invoked, and after the
+    /// invocation of each call that has found the lease alive.
     revoked: BTreeMap<&'a str, u64>,
 }
 
 impl<'a> Deadlines<'a> {
-    pub(super) fn new(calls: &'a Calls, clock: Clock) -> Deadlines<'a> {
+    pub(super) fn new(calls: &'a Calls, merged: &[Merged<'_>], clock: Clock) -> Deadlines<'a> {
         let mut deadlines = Deadlines { clock, promised: BTreeMap::new(), revoked: BTreeMap::new() };
         for call in &calls.operations {
             if let Some(Reply::Lasts { lease, ttl_ms }) = call.ret() {
@@ -133,6 +135,13 @@ impl<'a> Deadlines<'a> {
             } else if let Request::Revoke { lease } = &*call.op {
                 let time = deadlines.clock.earliest(call.invoked);
                 deadlines.revoked.entry(lease).and_modify(|first| *first = time.min(*first)).or_insert(time);
+            }
+        }
+        for it in merged {
+            for lease in it.live_leases() {
+                if let Some(revoked) = deadlines.revoked.get_mut(lease) {
+                    *revoked = deadlines.clock.earliest(it.call.invoked).max(*revoked);
+                }
             }
         }
         deadlines

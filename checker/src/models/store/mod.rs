@@ -213,13 +213,16 @@ impl Store {
         let repeated: BTreeSet<_> =
             chosen.filter_map(|it| it.idempotency_key.as_ref()).filter(|key| used.contains(key)).collect();
         let (_, whole) = resolve::resolve(all.clone(), self.facts.origin, None);
+        let complete = self.complete_keys(history, &whole);
         let needed = whole.operations.iter().map(|operation| &operation.op).filter(|op| {
             (op.initial().is_some() || op.action == Action::Waits) && keys.contains(op.request.keys()[0])
         });
         let context: BTreeSet<_> = needed.map(|op| Arc::as_ptr(&op.request)).collect();
         let is_context = |request: &Arc<Request>| {
             let key = request.transaction().and_then(|it| it.idempotency_key.as_ref());
-            context.contains(&Arc::as_ptr(request)) || key.is_some_and(|key| repeated.contains(key))
+            context.contains(&Arc::as_ptr(request))
+                || request.keys().iter().any(|key| complete.contains(key))
+                || key.is_some_and(|key| repeated.contains(key))
         };
         let is_kept =
             |request: &Arc<Request>| is_context(request) || has_result.contains_key(&Arc::as_ptr(request));
@@ -243,6 +246,34 @@ impl Store {
         calls.failed.retain(|call| failed.contains(&Arc::as_ptr(&call.op)));
         calls.notes.truncate(history.notes.len());
         (calls, self.facts.origin)
+    }
+
+    /// Returns the keys whose calls must all be kept with `history`, which is a part of `whole`. Their partitions prove that one of
+    /// its leases outlived the invocation of a revocation.
+    fn complete_keys<'a>(&self, history: &StoreHistory, whole: &'a StoreHistory) -> BTreeSet<&'a Value> {
+        let ops = || history.operations.iter().map(|operation| &operation.op);
+        let found = ops().filter_map(|op| op.initial()?.as_ref()?.lease.as_deref());
+        let leases: BTreeSet<_> = ops().flat_map(|op| op.request.leases()).chain(found).collect();
+        let mut revoked = BTreeMap::new();
+        for call in &self.facts.calls.operations {
+            if let Request::Revoke { lease } = &*call.op
+                && leases.contains(&**lease)
+            {
+                revoked.entry(&**lease).or_insert(call.invoked.event);
+            }
+        }
+        let proofs = whole.operations.iter().filter(|it| {
+            let is_outlived =
+                |lease: &&str| revoked.get(lease).is_some_and(|event| *event < it.invoked.event);
+            it.ret().is_some() && it.op.refutation.is_none() && it.op.request.leases().iter().any(is_outlived)
+        });
+        let groups: BTreeSet<_> = proofs.map(|it| &it.op.group).collect();
+        whole
+            .operations
+            .iter()
+            .filter(|it| groups.contains(&it.op.group))
+            .flat_map(|it| it.op.request.keys())
+            .collect()
     }
 
     /// The line of the first write, if no write has succeeded and the reads of each key all return one value.

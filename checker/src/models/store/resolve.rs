@@ -18,12 +18,13 @@ use crate::value::Value;
 
 /// Returns the model and the history of `calls`. `clock_error` is set if the events are ordered by their times.
 pub(crate) fn resolve(calls: Arc<Calls>, origin: Origin, clock_error: Option<u64>) -> (Store, StoreHistory) {
-    let deadlines = Deadlines::new(&calls, Clock::new(&calls, clock_error));
+    let clock = Clock::new(&calls, clock_error);
     let doubt = match origin {
         Origin::Calls { has_fresh_keys } => (!has_fresh_keys).then_some(Doubt::UsedKey),
         Origin::FirstReads => Some(Doubt::OldRecording),
     };
-    let merged = repeats::merge(&calls.operations, &deadlines.clock, doubt);
+    let merged = repeats::merge(&calls.operations, &clock, doubt);
+    let deadlines = Deadlines::new(&calls, &merged, clock);
     let mut by_key: BTreeMap<&Value, Vec<&Call>> = BTreeMap::new();
     for call in &calls.operations {
         call.op.keys().into_iter().for_each(|key| by_key.entry(key).or_default().push(call));
