@@ -460,6 +460,26 @@ fn revocation_excuses_no_second_holder_while_the_lease_is_proved_alive() {
 }
 
 #[test]
+fn versions_must_rise_across_writes_that_return_none() {
+    let item = |value: &str, version: u64| json!({"value": value, "version": version});
+    let seen = Log::of(&["k"]).write(10, put("1"), None, 0).get(20, "k", item("1", 50));
+    assert_explains(&seen.clone().get(30, "k", item("1", 40)).expect(Violation), "fell from 50 to 40");
+    seen.clone().get(30, "k", item("1", 50)).expect(Linearizable);
+    for (step, value) in [(put("2"), "2"), (put("1"), "1"), (append("2"), "12")] {
+        let written = seen.clone().write(30, step, None, 0);
+        for (version, verdict) in [(40, Violation), (50, Violation), (51, Linearizable)] {
+            written.clone().get(40, "k", item(value, version)).expect(verdict);
+            written.clone().write(40, put("3"), None, version + 1).expect(verdict);
+            let compare = json!({"compare": [{"key": "k", "version": version}]});
+            written.clone().transact(40, compare, true, json!([])).expect(verdict);
+        }
+        // A concurrent read may precede the write, and so may a read within the clock error.
+        written.clone().get(30, "k", item("1", 50)).expect(Linearizable);
+        assert_eq!(merged(&[written.get(35, "k", item("1", 50)).text()], 5).verdict, Linearizable);
+    }
+}
+
+#[test]
 fn malformed_calls_are_rejected() {
     let text = held().get(20, "k", json!("a")).text();
     for (right, wrong, message) in [

@@ -249,7 +249,7 @@ impl Store {
     }
 
     /// Returns the keys whose calls must all be kept with `history`, which is a part of `whole`. Their partitions prove that one of
-    /// its leases outlived the invocation of a revocation.
+    /// its leases outlived the invocation of a revocation, or that one of its versions is too low.
     fn complete_keys<'a>(&self, history: &StoreHistory, whole: &'a StoreHistory) -> BTreeSet<&'a Value> {
         let ops = || history.operations.iter().map(|operation| &operation.op);
         let found = ops().filter_map(|op| op.initial()?.as_ref()?.lease.as_deref());
@@ -267,7 +267,8 @@ impl Store {
                 |lease: &&str| revoked.get(lease).is_some_and(|event| *event < it.invoked.event);
             it.ret().is_some() && it.op.refutation.is_none() && it.op.request.leases().iter().any(is_outlived)
         });
-        let groups: BTreeSet<_> = proofs.map(|it| &it.op.group).collect();
+        let fallen = ops().filter(|op| matches!(op.refutation, Some(Refutation::Version { .. })));
+        let groups: BTreeSet<_> = proofs.map(|it| &it.op).chain(fallen).map(|op| &op.group).collect();
         whole
             .operations
             .iter()
