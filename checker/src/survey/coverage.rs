@@ -11,8 +11,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::History;
-use crate::model::{Class, Model, Passage};
+use crate::history::{History, Position};
+use crate::model::{Class, Model, Passage, Touch};
 use crate::models::event::{Event, EventType, Wire};
 use crate::models::store::{Store, StoreHistory, StoreOp, StoreRet};
 
@@ -183,7 +183,32 @@ impl Coverage<Store> {
     pub(crate) fn of_calls(model: &Store, history: &StoreHistory) -> Option<String> {
         Coverage::of(model, history, Demand::ResultAfterWrite)
             .or_else(|| model.first_futile_write().map(unwritten))
+            .or_else(|| unobserved(model, history))
     }
+}
+
+/// Requires a result that depends on another call's write. A first read cannot be wrong, and the other results only repeat it.
+fn unobserved(model: &Store, history: &StoreHistory) -> Option<String> {
+    let mut writes_of = BTreeMap::new();
+    for it in history.operations.iter().filter(|it| !it.op.is_read()) {
+        for (key, _) in
+            model.touches(&it.op, it.ret()).into_iter().filter(|(_, touch)| *touch != Touch::Reads)
+        {
+            writes_of.entry(key).or_insert(Vec::new()).push(it.invoked);
+        }
+    }
+    let is_observed = history.operations.iter().filter(|it| it.op.has_result()).any(|it| {
+        let precedes =
+            |write: &Position| *write != it.invoked && it.returned().is_some_and(|at| write.event < at.event);
+        let keys = model.touches(&it.op, it.ret());
+        keys.iter()
+            .filter_map(|(key, _)| writes_of.get(key))
+            .any(|writes| writes.iter().take(2).any(precedes))
+    });
+    (!is_observed).then(|| match writes_of.values().map(|writes| writes[0].line).min() {
+        Some(line) => unread("", line, None),
+        None => "no call has written a key, so the reads checked only the initial state; also record the clients that write".to_owned(),
+    })
 }
 
 fn unwritten(first_write: usize) -> String {

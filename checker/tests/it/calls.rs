@@ -406,7 +406,11 @@ fn command_exits_with_0_only_if_a_result_follows_a_write() {
         Log::default().get(0, "k", before).call([10, 11], request, result).get(20, "k", after)
     };
     for (log, code) in [
-        (held(), 0),
+        (held(), 5),
+        (held().get(20, "k", json!("a")), 0),
+        (held().revoke(20, "a").lock([30, 31], "b", 11), 0),
+        (Log::of(&["k"]).get(10, "k", Json::Null), 5),
+        (Log::default().get(0, "k", json!("old")).get(10, "k", json!("old")), 5),
         (written().get(20, "k", json!("v")), 0),
         (written(), 5),
         (attempted(Json::Null, json!({"code": "overloaded"}), Json::Null), 5),

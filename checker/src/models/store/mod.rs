@@ -112,10 +112,9 @@ pub struct StoreOp {
 }
 
 impl StoreOp {
-    /// Whether the call only reads. A first read that finds a value stands for the write of that value.
+    /// Whether the call only reads.
     pub(crate) fn is_read(&self) -> bool {
         self.request.transaction().is_some_and(|it| !it.may_write())
-            && !matches!(self.initial(), Some(Some(_)))
     }
 
     /// Whether the reply depends on the values of the keys, unlike that of a put, an append or a first read.
