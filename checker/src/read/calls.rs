@@ -12,7 +12,9 @@ use crate::models::ModelKind;
 use crate::models::event::{Event, EventType};
 use crate::models::expiring::{ExpiringKv, ExpiringOp};
 use crate::models::kv::{Kv, KvRet};
-use crate::models::store::call::{Calls, Executed, Item, Reply, Request, UNNAMED_LEASE, Verb, read_by};
+use crate::models::store::call::{
+    Calls, Executed, Item, Reply, Request, UNNAMED_LEASE, Verb, optional_lease_id, read_by,
+};
 use crate::models::store::resolve::resolve;
 use crate::models::store::{Origin, Store, StoreHistory, plain};
 use crate::online::OnlineOptions;
@@ -56,7 +58,7 @@ struct Completion {
     results: Vec<Option<Item>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "optional_lease_id", skip_serializing_if = "Option::is_none")]
     lease: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl_ms: Option<u64>,

@@ -484,6 +484,16 @@ fn versions_must_rise_across_writes_that_return_none() {
 }
 
 #[test]
+fn lease_ids_are_compared_as_numbers() {
+    for (spelling, verdict) in [("A", Linearizable), ("000a", Linearizable), ("a0", Violation)] {
+        held().revoke(20, spelling).get(30, "k", Json::Null).expect(verdict);
+    }
+    let leased =
+        Log::of(&["k"]).grant(0, "0A", 10_000).write(10, json!({"op": "put", "lease": "A"}), None, 5);
+    leased.get(20, "k", Json::Null).expect(Violation);
+}
+
+#[test]
 fn malformed_calls_are_rejected() {
     let text = held().get(20, "k", json!("a")).text();
     for (right, wrong, message) in [

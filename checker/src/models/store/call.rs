@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Number;
 
 use crate::history::{History, Operation};
@@ -22,15 +22,41 @@ pub(crate) fn read_by(call: &Call) -> Option<&Option<Item>> {
 /// Stands for the lease or the time to live of a value that an older recording only marks as expiring.
 pub(crate) const UNNAMED_LEASE: &str = "";
 
+/// The store parses a lease ID as a hexadecimal number, so its case and leading zeros do not matter.
+fn canonical(lease: String) -> String {
+    u64::from_str_radix(&lease, 16).map_or(lease, |id| format!("{id:x}"))
+}
+
+fn lease_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    String::deserialize(deserializer).map(canonical)
+}
+
+pub(crate) fn optional_lease_id<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<String>, D::Error> {
+    Ok(Option::deserialize(deserializer)?.map(canonical))
+}
+
 /// A request. Its numbers and fields may be invalid, because a recorder also writes the requests that the store rejects.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(tag = "f", rename_all = "lowercase", deny_unknown_fields)]
 pub(crate) enum Request {
     Transact(Transaction),
-    Lock { key: Value, value: Value, lease: String },
+    Lock {
+        key: Value,
+        value: Value,
+        #[serde(deserialize_with = "lease_id")]
+        lease: String,
+    },
     Grant {},
-    Renew { lease: String },
-    Revoke { lease: String },
+    Renew {
+        #[serde(deserialize_with = "lease_id")]
+        lease: String,
+    },
+    Revoke {
+        #[serde(deserialize_with = "lease_id")]
+        lease: String,
+    },
 }
 
 impl Request {
@@ -141,7 +167,7 @@ pub(crate) struct Step {
     pub(crate) key: Value,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) value: Option<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "optional_lease_id", skip_serializing_if = "Option::is_none")]
     pub(crate) lease: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ttl_ms: Option<Number>,
@@ -168,7 +194,7 @@ pub(crate) struct Item {
     pub(crate) value: Option<Value>,
     pub(crate) version: u64,
     pub(crate) created: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "optional_lease_id", skip_serializing_if = "Option::is_none")]
     pub(crate) lease: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ttl_ms: Option<u64>,
