@@ -344,6 +344,22 @@ func TestRecorderAcceptsTransactionsAndTheirRepetitions(t *testing.T) {
 	}
 }
 
+func TestRecorderTellsAPlainWriteFromTheEquivalentTransaction(t *testing.T) {
+	db, key := setUp(t)
+	once, value := eraft.WithIdempotencyKey(key), []byte("a")
+	for range 2 {
+		equal(t, db.Append(ctx, key, value, once), nil)
+		must(db.Transact(ctx, eraft.Txn{Then: []eraft.Op{eraft.Append(key, value)}}, once))
+	}
+	equal(t, string(must(db.Get(ctx, key))), "aa")
+	// A put with a time to live is a transaction, so the second call repeats the first.
+	once = eraft.WithIdempotencyKey(key + "/ttl")
+	equal(t, db.Put(ctx, key, value, eraft.WithTTL(time.Hour), once), nil)
+	equal(t, db.Put(ctx, key, []byte("c")), nil)
+	must(db.Transact(ctx, eraft.Txn{Then: []eraft.Op{eraft.Put(key, value).WithTTL(time.Hour)}}, once))
+	equal(t, string(must(db.Get(ctx, key))), "c")
+}
+
 func TestRetryThatIsRejectedPermanentlyCannotBeRetried(t *testing.T) {
 	db, key := setUp(t)
 	lease := must(db.Lease(ctx, time.Hour))

@@ -142,7 +142,9 @@ func (c *Client) prepare(ctx context.Context, r request, txn Txn, settings write
 	} else if isWrite {
 		key = randomKey()
 	}
-	recorded, err := c.record(ctx, txn, key, settings.idempotencyKey == nil)
+	// The store executes a write with parameters as a transaction, and keeps the idempotency keys of other writes apart.
+	isPlain := r.path != txnPath && !strings.Contains(r.path, "?")
+	recorded, err := c.record(ctx, txn, key, settings.idempotencyKey == nil, isPlain)
 	if err != nil {
 		return nil, err
 	}

@@ -36,7 +36,7 @@ func (c *Client) invoke(request Fields) (*call, error) {
 }
 
 // record begins a transaction. idempotencyKey is empty for a read, and isFresh is false if the caller has chosen it.
-func (c *Client) record(ctx context.Context, txn Txn, idempotencyKey string, isFresh bool) (*call, error) {
+func (c *Client) record(ctx context.Context, txn Txn, idempotencyKey string, isFresh, isPlain bool) (*call, error) {
 	if c.recorder == nil {
 		return nil, nil
 	}
@@ -59,6 +59,9 @@ func (c *Client) record(ctx context.Context, txn Txn, idempotencyKey string, isF
 	request := txn.recorded()
 	if idempotencyKey != "" {
 		request["idempotency_key"], request["fresh"] = idempotencyKey, isFresh
+	}
+	if isPlain && !isFresh {
+		request["plain"] = true
 	}
 	return c.invoke(request)
 }

@@ -389,6 +389,18 @@ class ClientTest(unittest.TestCase):
             self.assertTrue(db.transact([Compare(other, version=db.get_item(other).version)], steps).succeeded)
         self.assertRaises(NotExecuted, db.transact, [Compare(other, version=-1)], [Op("put", other, b"", ttl_ms=0.5)])
 
+    def test_recorder_tells_a_plain_write_from_the_equivalent_transaction(self):
+        db, key = self.db, self.key
+        for _ in "12":
+            db.append(key, b"a", idempotency_key=key)
+            db.transact(then=[Op("append", key, b"a")], idempotency_key=key)
+        self.assertEqual(db.get(key), b"aa")
+        # A put with a time to live is a transaction, so the second call repeats the first.
+        db.put(key, b"b", ttl=600, idempotency_key=key + "/ttl")
+        db.put(key, b"c")
+        db.transact(then=[Op("put", key, b"b", ttl_ms=600_000)], idempotency_key=key + "/ttl")
+        self.assertEqual(db.get(key), b"c")
+
     def test_retry_that_is_rejected_permanently_cannot_be_repeated(self):
         db, lease = Scripted(NODE, 0), self.db.grant(600)
         db.script = [drop]

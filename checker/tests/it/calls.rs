@@ -494,6 +494,21 @@ fn lease_ids_are_compared_as_numbers() {
 }
 
 #[test]
+fn plain_write_does_not_repeat_the_equivalent_transaction() {
+    let request = |plain| json!({"then": [{"op": "append", "key": "k", "value": "x"}], "idempotency_key": "i", "plain": plain});
+    for (is_plain, right) in [(false, "xx"), (true, "x")] {
+        let log = Log::of(&["k"]).transact(10, request(true), true, json!([])).transact(
+            20,
+            request(is_plain),
+            true,
+            json!([]),
+        );
+        log.clone().get(30, "k", json!(right)).expect(Linearizable);
+        log.get(30, "k", json!(format!("{right}x"))).expect(Violation);
+    }
+}
+
+#[test]
 fn malformed_calls_are_rejected() {
     let text = held().get(20, "k", json!("a")).text();
     for (right, wrong, message) in [

@@ -456,7 +456,9 @@ class Client:
         is_write = any(op.op != "get" for op in (*then, *otherwise))
         key = str(uuid.uuid4()) if idempotency_key is None else idempotency_key
         headers = {"Idempotency-Key": idempotency_header(key), **(condition or {})} if is_write else {}
-        record = self._recorder.transaction(compare, then, otherwise, key if is_write else None, idempotency_key is None)
+        # The store executes a write with parameters as a transaction, and keeps the idempotency keys of other writes apart.
+        is_plain = path != "/v1/txn" and "?" not in path
+        record = self._recorder.transaction(compare, then, otherwise, key if is_write else None, idempotency_key is None, is_plain)
         began = Moment.now() if is_write else None
         was_sent = False
 

@@ -20,7 +20,13 @@ class Recorder:
         self._known: set[bytes] = set()
 
     def transaction(
-        self, compare: Sequence[Compare], then: Sequence[Op], otherwise: Sequence[Op], idempotency_key: str | None, is_fresh: bool
+        self,
+        compare: Sequence[Compare],
+        then: Sequence[Op],
+        otherwise: Sequence[Op],
+        idempotency_key: str | None,
+        is_fresh: bool,
+        is_plain: bool,
     ) -> Callable[[Result | NotExecuted], None]:
         """Returns the function that records the outcome. The call stays pending while that is unknown, because it may be repeated."""
         if not self._history:
@@ -34,7 +40,7 @@ class Recorder:
                 self.read_first(element.key)
         request: Fields = {name: [*map(set_fields, part)] for name, part in parts.items()}
         if idempotency_key:
-            request |= {"idempotency_key": idempotency_key, "fresh": is_fresh}
+            request |= {"idempotency_key": idempotency_key, "fresh": is_fresh, "plain": is_plain and not is_fresh}
         return self._invoke(self._history, {name: it for name, it in request.items() if it}, len(then), len(otherwise))
 
     def read_first(self, key: Key) -> None:

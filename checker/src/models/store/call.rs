@@ -105,6 +105,9 @@ pub(crate) struct Transaction {
     /// Whether the client has generated the idempotency key for this call, so that no earlier call can have used it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) fresh: bool,
+    /// Whether the call was sent as a plain write of one key. The store keeps their idempotency keys apart from those of transactions.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) plain: bool,
 }
 
 impl Transaction {

@@ -48,8 +48,8 @@ pub(super) fn merge<'a>(calls: &'a [Call], clock: &Clock, doubt: Option<Doubt>) 
     for call in calls {
         let write =
             call.op.transaction().filter(|it| it.may_write() && call.ret() != Some(&Reply::LeaseNotFound));
-        if let Some(Transaction { compare, then, otherwise, idempotency_key: Some(key), .. }) = write {
-            repeated.entry((key, compare, then, otherwise)).or_default().push(call);
+        if let Some(Transaction { compare, then, otherwise, idempotency_key: Some(key), plain, .. }) = write {
+            repeated.entry((key, plain, compare, then, otherwise)).or_default().push(call);
         } else {
             merged.push(Merged { call: Cow::Borrowed(call), doubt: None, contradicts: false });
         }
