@@ -394,15 +394,19 @@ pub(crate) fn name_promise(report: &mut Report, model: &Store, history: &StoreHi
         return;
     };
     let start = format!("{partition}: not linearizable: ");
-    let Some(proof) = diagnosis.proof else {
-        *reason = reason.replacen(&start, &format!("{start}{}: ", diagnosis.sentence), 1);
-        return;
-    };
-    let others: Vec<_> = proof.into_iter().map(|number| &history.operations[number]).collect();
-    *reason = format!("{start}{}: {}", diagnosis.sentence, name(model, suspect));
-    if !others.is_empty() {
-        *reason += &format!(" conflicts with {}", listed(model, &others));
+    let others: Vec<_> = diagnosis.proof.iter().map(|number| &history.operations[*number]).collect();
+    let mut details = reason.strip_prefix(&start).unwrap_or(reason).to_owned();
+    if diagnosis.is_complete {
+        details = name(model, suspect);
+        report.core.truncate(1);
     }
-    report.core.truncate(1);
+    let is_new =
+        |other: &&OperationOf<Store>| report.core.iter().all(|it| it.invoked_event != other.invoked.event);
+    let others: Vec<_> = others.into_iter().filter(is_new).collect();
+    if !others.is_empty() {
+        let also = if diagnosis.is_complete { "" } else { "also " };
+        details += &format!("; it {also}conflicts with {}", listed(model, &others));
+    }
+    *reason = format!("{start}{}: {details}", diagnosis.sentence);
     report.core.extend(others.into_iter().map(|other| evidence(model, Role::Conflict, other)));
 }

@@ -157,7 +157,13 @@ function makePainter(history, canvas, overview) {
     const best = texts.slice(0, history.role.has(i) ? 2 : undefined).find((text) => text.length * 7.25 <= room);
     if (best === undefined && history.role.has(i)) {
       const lines = (mayShorten) => inLines(context, i, texts[1], from, room, top, mayShorten);
-      if (lines(false) || beside(context, i, left, right, top, edges, before, after) || lines(room >= LETTERS_MIN * 7.25)) return;
+      if (lines(false)) return;
+      if (beside(context, i, left, right, top, edges, before, after)) {
+        context.fillStyle = ink;
+        context.fillText(fitted(context, short, room), from, top + boxHeight / 2 + 0.5);
+        return;
+      }
+      if (lines(room >= LETTERS_MIN * 7.25)) return;
     }
     if (best !== undefined) painter.labelled.add(i);
     context.fillText(fitted(context, best ?? texts.at(-1), room), from, top + boxHeight / 2 + 0.5);
@@ -194,9 +200,9 @@ function makePainter(history, canvas, overview) {
     return true;
   }
 
-  // Without the key.
+  // Without the key, and without remarks in parentheses.
   function shorten(request, i) {
-    return request.replace(` ${history.keys[history.key[i]]}`, '');
+    return request.replace(` ${history.keys[history.key[i]]}`, '').replace(/ \([a-z][^()]*\)$/, '');
   }
 
   function row(context, scene, view, number, top, edges) {
