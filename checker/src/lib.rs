@@ -159,6 +159,7 @@ mod read;
 mod recorder;
 mod report;
 mod sorted;
+mod start;
 mod survey;
 mod text;
 pub mod transactions;

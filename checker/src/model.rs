@@ -235,6 +235,11 @@ pub trait Model: Clone + Send + Sync {
         self.clone()
     }
 
+    /// The time of the recording's first event, if that may belong to no operation. Displayed times count from it.
+    fn start_ns(&self) -> Option<u64> {
+        None
+    }
+
     /// Formats an operation and its result for display.
     fn describe(&self, op: &Self::Op, ret: Option<&Self::Ret>) -> String {
         match ret {

@@ -7,10 +7,10 @@ use crate::history::{History, Operation, Position};
 use crate::model::{Class, Model};
 use crate::picture::Caption;
 use crate::picture::order::Partition;
-use crate::picture::start::Start;
 use crate::picture::text::Texts;
 use crate::report::{Evidence, Report};
 use crate::sorted::by_rank;
+use crate::start::{self, Start};
 
 /// JavaScript's numbers are exact up to here.
 const EXACT_MAX: u64 = 1 << 53;
@@ -83,7 +83,7 @@ pub(crate) fn columns<M: Model>(
     caption: &Caption,
 ) -> Columns {
     let operations = &history.operations;
-    let start = Start::of(history);
+    let start = Start::of(model, history);
     let span = |it: &Operation<M::Op, M::Ret>| {
         (start.relative(it.invoked), it.returned().map(|at| start.relative(at)))
     };
@@ -132,7 +132,7 @@ pub(crate) fn columns<M: Model>(
     Columns {
         core: report.core.iter().map(place).collect(),
         partition: guilty,
-        reason: report.reason.as_deref().map(|reason| start.reason(reason)),
+        reason: report.reason.as_deref().map(|reason| start.reason(reason, start::spans(history))),
         files,
         process: operations.iter().map(|operation| rank(operation.process)).collect(),
         processes: processes.iter().map(u64::to_string).collect(),

@@ -16,7 +16,6 @@ mod intervals;
 pub(crate) mod isolation;
 mod order;
 mod page;
-mod start;
 mod text;
 
 use std::collections::BTreeMap;

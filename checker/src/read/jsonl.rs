@@ -15,6 +15,7 @@ use crate::read::lines::{Line, Lines, Malformed};
 use crate::read::plain;
 use crate::report::{Report, Verdict};
 use crate::sorted::by_rank;
+use crate::start::{Start, span_of};
 use crate::survey::{Coverage, Demand, NANOSECOND, Survey, Time, Times};
 
 /// The name of the format in a header.
@@ -116,7 +117,11 @@ pub(crate) fn follow<M: Wire, R: Read>(
             }
         }
     }
-    let report = sink.online.report().clone();
+    let mut report = sink.online.report().clone();
+    if let (Some(reason), Some((start, _))) = (&mut report.reason, sink.times.span()) {
+        let start = Start { start_ns: u64::try_from(start / NANOSECOND).unwrap_or(0) };
+        *reason = start.reason(reason, report.core.iter().map(span_of));
+    }
     // A violation takes precedence over a later malformed line.
     if report.verdict != Verdict::Violation {
         end?;

@@ -49,6 +49,7 @@ use crate::read::jsonl::write_jsonl;
 use crate::read::lines::Malformed;
 pub use crate::read::source::{Guess, Source};
 use crate::report::{Report, Verdict};
+use crate::start::{Start, spans};
 use crate::value::Value;
 use crate::verify::{Flaw, verify};
 
@@ -171,6 +172,9 @@ impl AnyHistory {
         }
         if let (AnyHistory::Store(model, history), Verdict::Violation) = (self, report.verdict) {
             name_promise(&mut report, model, history);
+        }
+        if let Some(reason) = &mut report.reason {
+            *reason = each!(self, model, history => Start::of(model, history).reason(reason, spans(history)));
         }
         report
     }

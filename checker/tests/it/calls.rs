@@ -524,6 +524,15 @@ fn evidence_names_the_broken_promise() {
 }
 
 #[test]
+fn calls_and_deadlines_count_from_the_same_start() {
+    let granted =
+        Log::default().grant(5_000, "a", 10_000).get(6_000, "k", Json::Null).lock([6_010, 6_011], "a", 10);
+    let report = granted.get(7_000, "k", Json::Null).expect(Violation);
+    assert_explains(&report, "valid until 9.000 s");
+    assert_explains(&report, "2000.000-2001.000 ms");
+}
+
+#[test]
 fn malformed_calls_are_rejected() {
     let text = held().get(20, "k", json!("a")).text();
     for (right, wrong, message) in [

@@ -386,6 +386,21 @@ fn page_counts_times_from_the_start_of_the_history() {
 }
 
 #[test]
+fn reason_counts_times_from_the_start_of_the_history() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("a.jsonl");
+    std::fs::write(&file, log(0, &[put(1, "put", "new"), get(2, MISSING)])).unwrap();
+    for options in [&[][..], &["--follow"], &["--order-by-time"]] {
+        let output = crate::cli::command().args(options).arg(&file).output().unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert!(
+            text.contains("lines 4-5, 2.000-3.000 ms") && !text.contains("1799433"),
+            "{options:?} {text}"
+        );
+    }
+}
+
+#[test]
 fn page_names_the_file_of_each_process_if_there_are_several() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("a.jsonl"), log(0, &[put(1, "put", "new")])).unwrap();

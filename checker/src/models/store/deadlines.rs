@@ -40,7 +40,7 @@ pub(super) struct Clock {
     /// Set if the events are ordered by their times. Otherwise their lines order them.
     error: Option<u64>,
     /// The time of the first event, or `None` if an event has no time.
-    origin: Option<u64>,
+    pub(super) origin: Option<u64>,
     /// For each event, the highest time up to it.
     highest: Vec<u64>,
     /// The events whose time is lower than that of the one before, with both times.
@@ -53,6 +53,8 @@ impl Clock {
         let mut times: Vec<_> = positions.flatten().map(|at| (at.event, at.time_ns.get())).collect();
         times.sort_unstable();
         let origin = times.iter().map(|(_, time)| *time).min().flatten();
+        let failed = calls.failed.iter().filter_map(|call| call.invoked.time_ns.get());
+        let origin = origin.map(|origin| failed.fold(origin, u64::min));
         let mut clock = Clock { error, origin, highest: Vec::new(), steps_back: Vec::new() };
         let mut previous = 0;
         for (event, time) in times {
@@ -67,7 +69,6 @@ impl Clock {
         clock
     }
 
-    /// A failed call may precede the origin.
     fn relative(&self, time_ns: Option<u64>) -> u64 {
         time_ns.zip(self.origin).map_or(0, |(time, origin)| time.saturating_sub(origin))
     }

@@ -47,6 +47,7 @@ pub struct Store {
 struct Facts {
     calls: Arc<Calls>,
     origin: Origin,
+    start_ns: Option<u64>,
     waiters: BTreeMap<Value, Vec<Waiter>>,
 }
 
@@ -447,6 +448,10 @@ impl Model for Store {
             }
         }
         Store { kv: self.kv.observing(observed), ..self.clone() }
+    }
+
+    fn start_ns(&self) -> Option<u64> {
+        self.facts.start_ns
     }
 
     fn describe(&self, op: &StoreOp, ret: Option<&StoreRet>) -> String {

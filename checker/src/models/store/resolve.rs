@@ -56,7 +56,8 @@ pub(crate) fn resolve(calls: Arc<Calls>, origin: Origin, clock_error: Option<u64
     let mut operations: Vec<_> = operations.collect();
     order_by_version(&mut operations, &resolver.deadlines.clock);
     let history = History { operations, failed: failed.collect(), notes: calls.notes.clone() };
-    let facts = Arc::new(Facts { calls: calls.clone(), origin, waiters });
+    let facts =
+        Arc::new(Facts { calls: calls.clone(), origin, start_ns: resolver.deadlines.clock.origin, waiters });
     (Store { facts, kv: Kv::new(), is_lenient: false }, history)
 }
 
