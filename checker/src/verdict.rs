@@ -231,6 +231,7 @@ fn finish_merge(inputs: &[&Input], merge: Merge, args: &Args) -> Result<(Checked
     let name = name_of(inputs);
     let gap = merge.gap().filter(|_| !args.same_clock);
     let clock_error = merge.clock_error();
+    let empty_file = merge.empty_file().filter(|_| !args.allow_empty).map(str::to_owned);
     let mut merged = merge.finish(!args.consistency.is_empty()).map_err(refusal)?;
     let unchecked = merged.unchecked();
     let outcome = match merged.check(&args.options()) {
@@ -239,6 +240,11 @@ fn finish_merge(inputs: &[&Input], merge: Merge, args: &Args) -> Result<(Checked
             .map_err(|message| Refused { file: name.clone(), message })?,
     };
     let mut checked = conclude(&name, outcome, unchecked.as_deref(), args);
+    if let Some(file) = empty_file.filter(|_| checked.verdict() == Verdict::Linearizable) {
+        checked.withhold(format!(
+            "{file} is empty, so the operations of one worker may be missing; if it had none, pass --allow-empty"
+        ));
+    }
     if let Some(gap) = gap.filter(|_| merge::uses_order(merged.recording(), &args.consistency)) {
         checked.withhold(format!(
             "the times seem to have different units or origins, because {gap}; convert them to nanoseconds on one clock; if \

@@ -533,6 +533,27 @@ fn calls_and_deadlines_count_from_the_same_start() {
 }
 
 #[test]
+fn empty_log_is_undecided_when_ordered_by_time() {
+    let directory = tempfile::tempdir().unwrap();
+    let read = |found| Log::of(&["k"]).write(10, put("v"), None, 0).get(20, "k", found).text();
+    for (name, text) in [("empty", String::new()), ("good", read(json!("v"))), ("bad", read(Json::Null))] {
+        std::fs::write(directory.path().join(name), text).unwrap();
+    }
+    for (arguments, code) in
+        [("empty", 5), ("empty good", 5), ("empty bad", 1), ("empty good --allow-empty", 0)]
+    {
+        let mut command = crate::cli::command();
+        let output = command
+            .current_dir(&directory)
+            .arg("--order-by-time")
+            .args(arguments.split(' '))
+            .output()
+            .unwrap();
+        assert_eq!(output.status.code(), Some(code), "{arguments} {output:?}");
+    }
+}
+
+#[test]
 fn malformed_calls_are_rejected() {
     let text = held().get(20, "k", json!("a")).text();
     for (right, wrong, message) in [

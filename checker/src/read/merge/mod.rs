@@ -14,7 +14,9 @@ use std::collections::BTreeMap;
 use std::io::BufRead;
 use std::time::Duration;
 
+use crate::history::HistoryBuilder;
 use crate::models::event::EventType;
+use crate::models::kv::Kv;
 use crate::read::encoding::decoded;
 use crate::read::header::{Subject, read_header};
 use crate::read::lines::{Line, Lines, Malformed, TEXT_BYTES_MAX};
@@ -57,6 +59,7 @@ pub struct Merge {
     logs: Vec<Log>,
     syntax: Option<Syntax>,
     header: Option<Header>,
+    empty_file: Option<usize>,
 }
 
 /// The first header, with which all others must agree.
@@ -99,6 +102,7 @@ impl Merge {
             logs: Vec::new(),
             syntax: None,
             header: None,
+            empty_file: None,
         }
     }
 
@@ -118,6 +122,11 @@ impl Merge {
         clocks::gap(&self.logs, &self.files)
     }
 
+    /// The name of the first file that has no line, not even a header.
+    pub fn empty_file(&self) -> Option<&str> {
+        self.empty_file.map(|file| &*self.files[file])
+    }
+
     /// Adds the file `name`.
     pub fn add(&mut self, name: &str, reader: &mut dyn BufRead) -> Result<(), MergeError> {
         self.files.push(name.to_owned());
@@ -131,6 +140,10 @@ impl Merge {
 
     fn read(&mut self, file: usize, reader: &mut dyn BufRead) -> Result<(), Malformed> {
         let mut lines = Lines::new(decoded(reader)?);
+        if lines.peek()?.is_none() {
+            self.empty_file.get_or_insert(file);
+            return Ok(());
+        }
         if matches!(self.source.format_of(&mut lines)?, Format::JepsenLog | Format::PorcupineKv) {
             return Err(Malformed::new(
                 1,
@@ -182,6 +195,12 @@ impl Merge {
 
     /// Returns the history. With `as_transactions`, it is read as by [`Source::read_transactions`].
     pub fn finish(mut self, as_transactions: bool) -> Result<Merged, MergeError> {
+        if self.logs.is_empty() && self.header.is_none() {
+            // Without events, the model does not matter.
+            let recording =
+                Recording::Operations(AnyHistory::Kv(Kv::new(), HistoryBuilder::new().finish()).into(), None);
+            return Ok(Merged::new(recording, BTreeMap::new(), &[], self.clock_error, Duration::ZERO));
+        }
         let spans = clocks::spans(&self.logs);
         let end = spans.iter().map(|(_, end, _)| *end).max();
         let length = end.map_or(Duration::ZERO, |end| duration(end - spans[0].0));
