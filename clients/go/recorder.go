@@ -60,7 +60,7 @@ func (c *Client) record(ctx context.Context, txn Txn, idempotencyKey string, isF
 	if idempotencyKey != "" {
 		request["idempotency_key"], request["fresh"] = idempotencyKey, isFresh
 	}
-	if isPlain && !isFresh {
+	if isPlain && idempotencyKey != "" {
 		request["plain"] = true
 	}
 	return c.invoke(request)

@@ -40,7 +40,7 @@ class Recorder:
                 self.read_first(element.key)
         request: Fields = {name: [*map(set_fields, part)] for name, part in parts.items()}
         if idempotency_key:
-            request |= {"idempotency_key": idempotency_key, "fresh": is_fresh, "plain": is_plain and not is_fresh}
+            request |= {"idempotency_key": idempotency_key, "fresh": is_fresh, "plain": is_plain}
         return self._invoke(self._history, {name: it for name, it in request.items() if it}, len(then), len(otherwise))
 
     def read_first(self, key: Key) -> None:
