@@ -152,7 +152,7 @@ const TORTURE_LAYERS: Layers = &[
 const CHECKER_LAYERS: Layers = &[
     &["private", "sorted", "text", "value", "history", "report"],
     &["model", "models"],
-    &["engine", "partition", "evidence"],
+    &["engine", "partition", "evidence", "start"],
     &["check"],
     &["verify", "online", "picture", "recorder", "transactions"],
     &["survey", "read", "generate", "internal"],

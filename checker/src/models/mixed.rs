@@ -253,6 +253,12 @@ macro_rules! models {
                 }
             }
 
+            fn start_ns(&self) -> Option<u64> {
+                match &self.model {
+                    $(Which::$name(model) => model.start_ns(),)+
+                }
+            }
+
             #[inline(never)]
             fn describe(&self, op: &MixedOp<'h>, ret: Option<&MixedRet<'h>>) -> String {
                 match (&self.model, op, ret) {

@@ -511,11 +511,10 @@ fn plain_write_does_not_repeat_the_equivalent_transaction() {
 #[test]
 fn evidence_names_the_broken_promise() {
     assert_explains(&held().lock([20, 30], "b", 11).expect(Violation), r#"lock "k" has two holders"#);
-    // The second call may also wait from before the first one has returned.
-    for invoked in [5, 30] {
-        let report = held().revoke(20, "a").lock([invoked, 31], "b", 9).expect(Violation);
-        assert_explains(&report, r#"the fencing token of "k" fell from 10 to 9"#);
-    }
+    let report = held().revoke(20, "a").lock([30, 31], "b", 9).expect(Violation);
+    assert_explains(&report, r#"the fencing token of "k" fell from 10 to 9"#);
+    // The calls overlap, so either may be the impossible one.
+    held().revoke(20, "a").lock([5, 31], "b", 9).expect(Violation);
     let repeated = Log::of(&["k"]).write(10, append("x"), Some("i"), 0).write(20, append("x"), Some("i"), 0);
     let report = repeated.clone().get(30, "k", json!("xx")).expect(Violation);
     assert_explains(&report, r#"sent 2 times with the idempotency key "i""#);

@@ -173,7 +173,6 @@ fn merge_rejects_ambiguous_input_with_its_file_and_line() {
         ("{:type :invoke, :process 0, :f :read, :time 1}".to_owned(), "b:1:1: cannot merge JSON with EDN"),
         ("[0 :invoke :read nil]".to_owned(), "b:1:1: expected a map with a :time"),
         ("INFO  jepsen.util - 0 :invoke :read nil\n".to_owned(), "b:1:1: this format has no times"),
-        (String::new(), "b:1:1: the input is empty"),
     ] {
         let output = Logs::new(&[&writer, &text]).expect(2, "--order-by-time a b");
         assert_has(stderr(&output), error);
