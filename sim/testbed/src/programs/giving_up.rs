@@ -34,7 +34,7 @@ const USUAL_TEXTS: [&[&str]; 4] = [
         "read timed out",
         "i/o timeout",
     ],
-    &["no space left on device", "input/output error"],
+    &["no space left on device", "input/output error", "i/o error"],
 ];
 
 pub(super) struct Declarations {
@@ -208,6 +208,7 @@ mod tests {
             |name, text| Declarations::new(name, &ProgramTest::default()).edit(Id::OutageError, &tail(text));
         assert!(edit("test.toml", "curl: (28) timed out").contains("`gives_up = [\"curl: (6)\","));
         assert!(edit("compose.yaml", "Connection refused").contains("`gives_up: [\"connection refused\","));
+        assert!(edit("test.toml", "sh: 1: echo: echo: I/O error").contains("\"i/o error\""));
         let other = edit("test.toml", "timed out waiting for job 7");
         assert!(other.contains("status 75") && !other.contains("timed out"), "{other}");
     }
