@@ -89,6 +89,12 @@ pub(crate) fn judge(
     } else if violation.is_some() {
         verdict = Verdict::Fail;
     }
+    let has_checked = |id: &String| judged.get(id).is_some_and(|count| *count > 0);
+    if verdict == Verdict::Pass && is_complete && !request.plan.configuration.checks.iter().any(has_checked) {
+        verdict = Verdict::Vacuous;
+        let message = "no oracle had anything to check; add the clients or faults that the oracles need, or select more under [checks]";
+        violation = Some(Violation::new("vacuous", message));
+    }
     if verdict == Verdict::Pass && is_complete && request.is_scripted {
         let missing = vacuous(request, &faults, &judged);
         if !missing.is_empty() {

@@ -277,7 +277,10 @@ fn run_needs_events_for_only_one_of_its_oracles() {
         std::fs::write(directory.path().join("idle.toml"), scenario).unwrap();
         sim(directory.path(), "run idle.toml", code)
     };
-    assert!(run("['raft.read_index']", 5).contains(r#"[checks] skip = ["raft.read_index"]"#));
+    for oracles in ["[]", "['raft.read_index']", "['availability.failover']"] {
+        let output = run(oracles, 5);
+        assert!(output.contains("no oracle had anything to check") && !output.contains("skip"), "{output}");
+    }
     assert!(
         row(&run("['raft.read_index', 'raft.election_safety']", 0), "coverage").contains("raft.read_index")
     );
