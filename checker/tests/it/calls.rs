@@ -513,8 +513,13 @@ fn evidence_names_the_broken_promise() {
     assert_explains(&held().lock([20, 30], "b", 11).expect(Violation), r#"lock "k" has two holders"#);
     let report = held().revoke(20, "a").lock([30, 31], "b", 9).expect(Violation);
     assert_explains(&report, r#"the fencing token of "k" fell from 10 to 9"#);
-    // The calls overlap, so either may be the impossible one.
-    held().revoke(20, "a").lock([5, 31], "b", 9).expect(Violation);
+    // These calls overlap, so the tokens say that "b" came first. It has never released the lock.
+    let report = held().revoke(20, "a").lock([5, 31], "b", 9).expect(Violation);
+    assert_explains(&report, "two holders, with the fencing tokens 9 and 10");
+    assert_explains(&report, r#"lock "k" "b" (lease b, valid until 54.000 s) -> token 9"#);
+    let released = held().revoke(20, "a").lock([30, 31], "b", 11);
+    let report = released.renew(40, "a", json!({"lease": "a", "ttl_ms": 10_000})).expect(Violation);
+    assert_explains(&report, "lease a was alive again after its revocation");
     let repeated = Log::of(&["k"]).write(10, append("x"), Some("i"), 0).write(20, append("x"), Some("i"), 0);
     let report = repeated.clone().get(30, "k", json!("xx")).expect(Violation);
     assert_explains(&report, r#"sent 2 times with the idempotency key "i""#);

@@ -124,7 +124,11 @@ pub(super) struct Deadlines<'a> {
 }
 
 impl<'a> Deadlines<'a> {
-    pub(super) fn new(calls: &'a Calls, merged: &[Merged<'_>], clock: Clock) -> Deadlines<'a> {
+    pub(super) fn new<'m>(
+        calls: &'a Calls,
+        merged: impl Iterator<Item = &'m Merged<'m>>,
+        clock: Clock,
+    ) -> Deadlines<'a> {
         let mut deadlines = Deadlines { clock, promised: BTreeMap::new(), revoked: BTreeMap::new() };
         for call in &calls.operations {
             if let Some(Reply::Lasts { lease, ttl_ms }) = call.ret() {

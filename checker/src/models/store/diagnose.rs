@@ -27,9 +27,9 @@ impl Store {
     pub(crate) fn diagnose(&self, history: &StoreHistory, core: &[usize]) -> Option<Diagnosis> {
         let operation = &history.operations[*core.first()?];
         let Some(refutation) = &operation.op.refutation else {
-            let mut others = core[1..].iter().rev();
+            let mut others = core[1..].iter().rev().copied().chain(previous_holder(history, operation));
             return others
-                .find_map(|other| self.lock_conflict(operation, &history.operations[*other]))
+                .find_map(|other| self.lock_conflict(history, operation, other))
                 .or_else(|| self.repeated_write(history, operation));
         };
         match refutation {
@@ -52,15 +52,21 @@ impl Store {
         }
     }
 
-    /// Compares an impossible acquisition of a lock with an earlier one.
-    fn lock_conflict(&self, later: &StoreOperation, earlier: &StoreOperation) -> Option<Diagnosis> {
+    /// Compares an impossible acquisition of a lock with the earlier one that has this `number`.
+    fn lock_conflict(
+        &self,
+        history: &StoreHistory,
+        later: &StoreOperation,
+        number: usize,
+    ) -> Option<Diagnosis> {
+        let earlier = &history.operations[number];
         let ((key, token), (other_key, other_token)) = (acquisition(later)?, acquisition(earlier)?);
         let deadline = earlier.op.action.deadlines().next().filter(|_| key == other_key)?;
         let sentence = match self.earliest(deadline) > later.ret()?.latest {
             true => format!("lock {key} has two holders, with the fencing tokens {other_token} and {token}"),
             false => (token <= other_token).then(|| no_rise("fencing token", key, other_token, token))?,
         };
-        Some(Diagnosis { sentence, proof: Vec::new(), is_complete: false })
+        Some(Diagnosis { sentence, proof: vec![number], is_complete: false })
     }
 
     /// Finds the latest write that was sent several times with one idempotency key, and whose second effect `read` may show.
@@ -99,6 +105,15 @@ impl Store {
 fn acquisition(operation: &StoreOperation) -> Option<(&Value, u64)> {
     let Request::Lock { key, .. } = &*operation.op.request else { return None };
     Some((key, operation.ret()?.executed.results.first()?.as_ref()?.created))
+}
+
+/// The number of the acquisition with the next lower fencing token. The evidence lacks it if it has returned only after `later`.
+fn previous_holder(history: &StoreHistory, later: &StoreOperation) -> Option<usize> {
+    let (key, token) = acquisition(later)?;
+    let all =
+        history.operations.iter().enumerate().filter_map(|(number, it)| Some((acquisition(it)?, number)));
+    let lower = all.filter(|((other_key, other_token), _)| *other_key == key && *other_token < token);
+    lower.max().map(|(_, number)| number)
 }
 
 fn no_rise(noun: &str, key: &Value, earlier: u64, later: u64) -> String {

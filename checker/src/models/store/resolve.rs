@@ -24,14 +24,17 @@ pub(crate) fn resolve(calls: Arc<Calls>, origin: Origin, clock_error: Option<u64
         Origin::FirstReads => Some(Doubt::OldRecording),
     };
     let merged = repeats::merge(&calls.operations, &clock, doubt);
-    let deadlines = Deadlines::new(&calls, &merged, clock);
+    let refutations = refutations(&merged, &clock);
+    // A lease that is alive after its revocation is a violation of its own, and prolongs no lock.
+    let possible = merged.iter().filter(|it| !refutations.contains_key(&it.call.invoked.event));
+    let deadlines = Deadlines::new(&calls, possible, clock);
     let mut by_key: BTreeMap<&Value, Vec<&Call>> = BTreeMap::new();
     for call in &calls.operations {
         call.op.keys().into_iter().for_each(|key| by_key.entry(key).or_default().push(call));
     }
     let resolver = Resolver {
         values: values_by_version(&calls),
-        refutations: refutations(&merged, &deadlines.clock),
+        refutations,
         first_reads: by_key.values().flat_map(|calls| first_reads(calls, &deadlines.clock)).collect(),
         deadlines,
     };
