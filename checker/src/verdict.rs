@@ -208,7 +208,7 @@ pub fn by_time(inputs: &[&Input], args: &Args) -> Result<(Checked, Merged), Refu
 fn check_merged(inputs: &[&Input], mut merge: Merge, args: &Args) -> Result<(Checked, Merged), Refused> {
     let mut seen = BTreeSet::new();
     for input in inputs {
-        add(&mut merge, input, &mut seen)?;
+        add(&mut merge, input, &mut seen)?.map_err(refusal)?;
     }
     finish_merge(inputs, merge, args)
 }
@@ -217,14 +217,19 @@ fn refusal(error: MergeError) -> Refused {
     Refused { message: error.to_string(), file: error.file }
 }
 
-fn add(merge: &mut Merge, input: &Input, seen: &mut BTreeSet<PathBuf>) -> Result<(), Refused> {
+/// The inner error is about the contents of the file.
+fn add(
+    merge: &mut Merge,
+    input: &Input,
+    seen: &mut BTreeSet<PathBuf>,
+) -> Result<Result<(), MergeError>, Refused> {
     let name = &input.name;
     let refused = |message| Refused { file: name.clone(), message };
     // A second copy of each write could explain a stale read.
     if !seen.insert(Path::new(name).canonicalize().unwrap_or_else(|_| name.into())) {
         return Err(refused(format!("{name}: the file is given twice; name each log once")));
     }
-    merge.add(name, &mut input.open().map_err(refused)?).map_err(refusal)
+    Ok(merge.add(name, &mut input.open().map_err(refused)?))
 }
 
 fn finish_merge(inputs: &[&Input], merge: Merge, args: &Args) -> Result<(Checked, Merged), Refused> {
@@ -264,18 +269,35 @@ pub fn compare_files(files: &mut [(&Input, Checked, Times)], args: &Args) {
         let mut merge = Merge::tolerant(args.source());
         let mut seen = BTreeSet::new();
         let mut is_started = None;
+        let mut too_large = None;
+        // A file with another model or format cannot be added, and belongs to another history.
+        let mut belongs = |input: &Input| match add(&mut merge, input, &mut seen) {
+            Ok(Err(error)) if error.malformed.is_too_large() => {
+                too_large = Some(error.file);
+                true
+            }
+            result => matches!(result, Ok(Ok(()))),
+        };
         let mut next = 0;
         while let Some(&member) = group.get(next) {
             next += 1;
-            // A file with another model or format cannot be added, and belongs to another history.
             let joins = |other: &mut usize| {
                 files[member].2.could_share_run_with(&files[*other].2)
-                    && *is_started.get_or_insert_with(|| add(&mut merge, files[member].0, &mut seen).is_ok())
-                    && add(&mut merge, files[*other].0, &mut seen).is_ok()
+                    && *is_started.get_or_insert_with(|| belongs(files[member].0))
+                    && belongs(files[*other].0)
             };
             group.extend(remaining.extract_if(.., joins));
         }
         if group.len() == 1 {
+            continue;
+        }
+        if let Some(file) = too_large {
+            for member in group {
+                files[member].1.withhold(format!(
+                    "the files overlap in time, like the logs of one run, but {file} is too large to be merged with the \
+                     others; record them as one file; if they come from separate systems, pass --order-by-line"
+                ));
+            }
             continue;
         }
         let inputs: Vec<&Input> = group.iter().map(|member| files[*member].0).collect();

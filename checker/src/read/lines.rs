@@ -15,6 +15,7 @@ pub(crate) const TEXT_BYTES_MAX: usize = 2 << 30;
 pub(crate) enum Cause {
     Empty,
     NoHeader,
+    TooLarge,
     Other,
 }
 
@@ -61,7 +62,12 @@ impl Malformed {
              by line",
             ByteSize(limit as u64)
         );
-        Malformed::new(line, 1, message)
+        Malformed { cause: Cause::TooLarge, ..Malformed::new(line, 1, message) }
+    }
+
+    /// Whether the input is past the size limit of its format.
+    pub fn is_too_large(&self) -> bool {
+        self.cause == Cause::TooLarge
     }
 }
 

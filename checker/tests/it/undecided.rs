@@ -305,6 +305,18 @@ fn files_of_one_run_are_undecided_if_they_differ_as_one_history() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
+fn overlapping_files_that_are_too_large_to_merge_are_undecided() {
+    let padding = format!("{}}}", " ".repeat(32 << 20));
+    let own_read = |time| read(1, Some("on"), [time, time + 1]).replace('}', &padding);
+    let mut large = HEADER.to_owned() + &write(1, "on", [NOW, NOW + 1]);
+    large.extend((1..=33).map(|number| own_read(NOW + 10 * number)));
+    let logs = Logs::new(&[&large, &[HEADER, &read(2, None, [NOW + 5, NOW + 6])].concat()]);
+    assert_has(stdout(&logs.expect(5, "a b")), "a is too large to be merged");
+    logs.expect(0, "--order-by-line a b");
+}
+
+#[test]
 fn named_client_is_rejected_and_the_nemesis_is_not() {
     let single = edn("write 1 ok; read nil ok 1");
     let lists = "{:type :ok, :process 0, :value [[:append 1 7] [:append 2 7]]} {:type :ok, :process 1, :value [[:r 1 [7]]]}";
