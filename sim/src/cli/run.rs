@@ -18,7 +18,6 @@ use crate::fuzz::schedulers::Batches;
 use crate::fuzz::{Line, VACUITY_RUNS_MIN, shrink_command};
 use crate::outcome::{Outcome, Verdict};
 use crate::runner::{self, RunOptions, Simulate};
-use crate::schedule::FaultEvent;
 use crate::words;
 
 #[derive(Debug, Args)]
@@ -92,8 +91,7 @@ pub(super) fn execute(
 
 /// Describes the faults of a vacuous run that never fired.
 fn unfired_faults(request: &RunRequest, outcome: &Outcome) -> Option<String> {
-    let has_fired = |fault: &&FaultEvent| outcome.hits.iter().any(|hit| hit.fault == fault.id);
-    let unfired = request.plan.faults.iter().filter(|fault| !has_fired(fault));
+    let unfired = request.plan.faults.iter().filter(|fault| !outcome.has_fired(&fault.id));
     let sentences: Vec<String> = unfired.map(|fault| words::of_fault(fault, None)).collect();
     (outcome.verdict == Verdict::Vacuous && !sentences.is_empty()).then(|| sentences.join(" "))
 }

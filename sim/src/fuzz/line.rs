@@ -60,7 +60,7 @@ pub struct Line {
 }
 
 impl Line {
-    /// Whether the run gets its own report. Vacuous runs are not, because only the whole campaign has to exercise its scenarios.
+    /// Whether the run gets its own report. A vacuous run does not, because only the whole campaign has to exercise its scenarios.
     pub fn is_finding(&self) -> bool {
         matches!(self.verdict, Verdict::Fail | Verdict::Undecided)
     }

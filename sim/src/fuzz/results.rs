@@ -157,8 +157,7 @@ pub struct Run {
 impl Run {
     /// The run of `request`, which `line` shows.
     pub(crate) fn new(request: &RunRequest, outcome: Outcome, line: Line, same_twice: Option<bool>) -> Self {
-        let has_fired = |id: &str| outcome.hits.iter().any(|hit| hit.fault == id);
-        let unfired = request.plan.faults.iter().filter(|fault| !has_fired(&fault.id));
+        let unfired = request.plan.faults.iter().filter(|fault| !outcome.has_fired(&fault.id));
         let name = |fault: &FaultEvent| {
             Some(format!("faults.{} ({})", fault.index_in_scenario()?, fault.kind().id()))
         };

@@ -60,6 +60,13 @@ pub struct Outcome {
     pub measurements: Option<Measurements>,
 }
 
+impl Outcome {
+    /// Whether the planned fault with this ID has fired.
+    pub fn has_fired(&self, fault: &str) -> bool {
+        self.hits.iter().any(|hit| hit.fault == fault)
+    }
+}
+
 impl RunResult for Outcome {
     fn verdict(&self) -> Verdict {
         self.verdict
