@@ -22,6 +22,9 @@ pub(crate) struct Crash {
     /// Whether a full disk has space again after one error.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_brief: bool,
+    /// If set, the command does not run, but the check is told that it has printed this and has exited with status 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub claimed_output: Option<Vec<u8>>,
     /// The crashes that a run without a fault lists in its outcome.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub survey: Option<Survey>,

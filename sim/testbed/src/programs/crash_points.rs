@@ -3,6 +3,7 @@
 //! Every run halts at every point, so all runs of a test share one execution until their faults.
 
 use std::path::PathBuf;
+use std::process::ExitStatus;
 
 use super::crash_watch::{Cause, FULL, FULL_ERRORS, HOST, OUTPUT_FILE, Point, STATUS_FILE, Shortage, Watch};
 use super::inbox::FIRST_LABEL;
@@ -25,6 +26,8 @@ const DIRECTORY: &str = "/run/crash";
 const BACKGROUND_SECONDS: u64 = 60;
 /// A server from the setup counts as idle once it has changed no file for this time.
 const IDLE: u64 = 10_000 * MS;
+/// A survey reports this much of the command's output.
+const REPORTED_BYTES_MAX: usize = 1 << 20;
 
 /// The file that the command is rewriting in place.
 struct Rewrite {
@@ -61,6 +64,14 @@ impl Driver<'_, Programs<'_>> {
                     break;
                 }
                 Some(fault) => self.fail_disk(fault, crash),
+                None if crash.claimed_output.is_some() => {
+                    self.supervisor.runner.iter_mut().for_each(|it| it.cancel_workloads());
+                    self.watch(|watch| {
+                        watch.output = crash.claimed_output.clone().unwrap_or_default();
+                        watch.status = Some(ExitStatus::default());
+                    });
+                    break;
+                }
                 None => {}
             }
             let Some(limit) = self.limit(label, origin, ended_at) else { break };
@@ -93,6 +104,8 @@ impl Driver<'_, Programs<'_>> {
         self.watch(Watch::remove_colors);
         let mut printed = Tail::default();
         self.watch(|watch| printed.add(&watch.output));
+        let reported = if crash.survey.is_some() { REPORTED_BYTES_MAX } else { 0 };
+        let output = self.watch(|watch| watch.output.iter().take(reported).copied().collect());
         let has_succeeded = self.watch(|watch| watch.status.is_some_and(|it| it.success()));
         lock(&self.supervisor.run.watch).take().iter().for_each(Watch::install_files);
         self.kernel.probe_directory(HOST, DIRECTORY.as_ref());
@@ -103,6 +116,7 @@ impl Driver<'_, Programs<'_>> {
         let has_server = is_down.is_none() && !has_failed_sync && self.kernel.has_running(HOST);
         self.shared.observe(|Observer { outcome, .. }| {
             outcome.crash.read_output = Some(printed.lines(false));
+            outcome.crash.output = output;
             outcome.crash.has_server = has_server;
             outcome.crash.has_ignored_error = has_returned_error && has_succeeded;
             if let Some(Rewrite { path, truncation }) = rewrite {
@@ -218,7 +232,6 @@ impl Driver<'_, Programs<'_>> {
         let paths: Vec<_> =
             self.kernel.probed_names(HOST).into_iter().map(|name| format!("{DIRECTORY}/{name}")).collect();
         observer.outcome.crash.read_output.take_if(|_| paths.iter().all(|path| path != OUTPUT_FILE));
-        observer.outcome.crash.has_read_status = paths.iter().any(|path| path == STATUS_FILE);
         for path in paths.into_iter().filter(|path| path != OUTPUT_FILE && path != STATUS_FILE) {
             let text = format!(
                 "the check looks for {path}, which never exists; the files are {OUTPUT_FILE} and {STATUS_FILE}"

@@ -39,8 +39,6 @@ pub(crate) struct CrashReport {
     pub synced: BTreeSet<String>,
     /// Whether the command has exited with status 0 after a disk error.
     pub has_ignored_error: bool,
-    /// Whether the check has looked at that status.
-    pub has_read_status: bool,
     /// Whether a process was still running when the check began. The check may ask it instead of reading files.
     pub has_server: bool,
     pub attention: Attention,
@@ -51,6 +49,8 @@ pub(crate) struct CrashReport {
     pub lengths: BTreeMap<String, usize>,
     /// The last lines that the command has printed, if the check has looked at its output.
     pub read_output: Option<Vec<String>>,
+    /// In a survey, the start of that output.
+    pub output: Vec<u8>,
     /// The last lines that the check has printed.
     pub check_output: Vec<String>,
 }

@@ -152,8 +152,8 @@ catalogue! {
         "A check has printed an error or another verdict than usual, but has exited with status 0. Make it fail, for example with `| grep -x ok`.";
     CheckOutput = "check-output", Note, Run, Lenient,
         "A passing check has printed other or fewer lines than without a fault.";
-    CommandOutput = "command-output", Note, Run, Lenient,
-        "This is the output that the check reads. A pattern that never matches it turns the check off.";
+    CommandOutput = "command-output", Undecided, Run, Lenient,
+        "The check reads the command's output, but does not require the new data after all of it. Correct its pattern.";
     StrictCheck = "strict-check", Note, Run, Lenient,
         "The check rejects the state from before the command, which an early crash leaves.";
     IgnoredDiskError = "ignored-disk-error", Undecided, Run, Lenient,

@@ -34,7 +34,7 @@ impl OldState {
             return Ok(None);
         }
         let kill = Fault::new(FaultKind::Kill, 0, DOWN_MS, case.plan.members.clone());
-        let outcome = run_with(test, case, vec![kill], check_limit_ms)?;
+        let outcome = run_with(test, case, vec![kill], Crash { check_limit_ms, ..Crash::default() })?;
         Ok(Some(Self { outcome, kind }))
     }
 
@@ -45,15 +45,19 @@ impl OldState {
     }
 }
 
-/// Runs `case` with other faults, which come at point 0.
-fn run_with(
-    test: &Test,
-    case: &Case<Plan>,
-    faults: Vec<Fault>,
+/// Runs the check as if the command had printed its usual `output` and had succeeded, but had changed nothing.
+pub(crate) fn claim_success(
+    (test, case): (&Test, &Case<Plan>),
+    output: &[u8],
     check_limit_ms: u64,
 ) -> Result<Outcome, RunError> {
-    let crash = Some(Crash { check_limit_ms, ..Crash::default() });
-    let plan = Plan { faults, crash, ..case.plan.clone() };
+    let crash = Crash { check_limit_ms, claimed_output: Some(output.to_vec()), ..Crash::default() };
+    run_with(test, case, Vec::new(), crash)
+}
+
+/// Runs `case` with other faults, which come at point 0.
+fn run_with(test: &Test, case: &Case<Plan>, faults: Vec<Fault>, crash: Crash) -> Result<Outcome, RunError> {
+    let plan = Plan { faults, crash: Some(crash), ..case.plan.clone() };
     test.execute(&Case { seed: case.seed, plan }, &Attachment::None)
 }
 
@@ -64,7 +68,8 @@ pub(crate) fn of_run(test: &Test, case: &Case<Plan>, outcome: &Outcome) -> Resul
         return Ok(None);
     }
     // `outcome` cannot tell, because the host restarts after a failed sync.
-    let has_server = is_disk_error(fault.kind) && run_with(test, case, Vec::new(), 0)?.crash.has_server;
+    let has_server =
+        is_disk_error(fault.kind) && run_with(test, case, Vec::new(), Crash::default())?.crash.has_server;
     let old_state = OldState::check((test, case), fault.kind, has_server, crash.check_limit_ms)?;
     let for_check = old_state.filter(OldState::is_rejected).map(|_| REJECTS_OLD_STATE.to_owned());
     let for_command = search::crash::advice(&AsSubject(test), case, outcome)?;

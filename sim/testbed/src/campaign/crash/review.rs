@@ -13,15 +13,9 @@ const LINES_MAX: usize = 3;
 /// A line with one of these words reports an error.
 const ERROR_WORDS: [&str; 7] = ["corrupt", "damaged", "error", "fail", "invalid", "malformed", "traceback"];
 
-/// Returns the warnings about the line of a check, and about its run without a fault.
-pub(crate) fn of_check(line: &str, report: &CrashReport) -> Vec<Warning> {
+/// Returns the warnings about the line of a check.
+pub(crate) fn of_check(line: &str) -> Vec<Warning> {
     let mut warnings = Vec::new();
-    // A pattern that never matches this output turns the check off.
-    if let Some(lines) = &report.read_output {
-        let end = lines[lines.len().saturating_sub(LINES_MAX)..].join(" | ");
-        let text = format!("the check reads the command's output, which ends with `{end}` without a fault");
-        warnings.push(Id::CommandOutput.with(text));
-    }
     let statements: Vec<&str> = line.split([';', '\n']).map(str::trim).filter(|it| !it.is_empty()).collect();
     let is_negation = |it: &str| it.starts_with("! ") && !it.contains("||") && !it.contains("&&");
     let ends_block = |it: &str| {
@@ -50,8 +44,10 @@ pub(crate) struct Review {
     attention: Attention,
     /// A server has opened its files before the check began.
     has_server: bool,
-    /// Whether the command prints something without a fault, and the check reads it.
-    reads_acknowledgements: bool,
+    /// Whether the check accepts the state from before the command although the command has claimed success.
+    accepts_false_claim: bool,
+    /// Describes the output that the check reads in vain then.
+    unmatched_output: Option<String>,
 }
 
 impl Review {
@@ -67,8 +63,19 @@ impl Review {
         if report.has_listed {
             self.unlisted.clone_from(&report.unlisted);
         }
-        self.reads_acknowledgements |= report.read_output.as_ref().is_some_and(|lines| !lines.is_empty());
         self.add_attention(report);
+    }
+
+    /// Notes that the check has passed with the output and the status of the `baseline`, but without its changes.
+    pub fn note_accepted_claim(&mut self, baseline: &CrashReport, has_disk_errors: bool) {
+        let end = |lines: &Vec<String>| match lines.len() {
+            0 => "is empty".to_owned(),
+            length => format!("ends with `{}`", lines[length.saturating_sub(LINES_MAX)..].join(" | ")),
+        };
+        self.accepts_false_claim = true;
+        // If a command prints only errors, the check may be looking for those.
+        let output = baseline.read_output.as_ref().filter(|lines| !(lines.is_empty() && has_disk_errors));
+        self.unmatched_output = output.map(end);
     }
 
     fn add_attention(&mut self, report: &CrashReport) {
@@ -87,11 +94,9 @@ impl Review {
                 "the check has passed although {file} was empty; the file has contents before and after the command, so the check should probably require them, as `test -s` does"
             )));
         }
-        // A check can learn from the output, as well as from the status, that the command has claimed success.
-        let has_read_output = self.reads_acknowledgements && report.read_output.is_some();
-        if report.has_ignored_error && !report.has_read_status && !has_read_output {
+        if report.has_ignored_error && self.accepts_false_claim {
             warnings.push(Id::IgnoredDiskError.with(
-                "the command has exited with status 0 after a disk error, and the check has not read /run/crash/status to require the new data then",
+                "the command has exited with status 0 after a disk error, and the check does not require the new data if /run/crash/status is 0",
             ));
         }
         warnings
@@ -124,6 +129,11 @@ impl Review {
 
     /// The warning about a test in which every run has passed.
     pub fn conclusion(&self) -> Option<Warning> {
+        if let Some(end) = &self.unmatched_output {
+            return Some(Id::CommandOutput.with(format!(
+                "the check reads the command's output, but accepts the data from before the command even after all of it; let the check's pattern match that output, which {end}"
+            )));
+        }
         let (id, text) = match self.attention {
             Attention::None if self.has_server => (
                 Id::IndirectCheck,
@@ -153,24 +163,6 @@ impl Review {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn ignored_disk_error_is_reported_unless_the_check_reads_an_acknowledgement() {
-        let warns = |usual: Option<&[&str]>, after_error: Option<&[&str]>| {
-            let report = |lines: Option<&[&str]>| CrashReport {
-                read_output: lines.map(|lines| lines.iter().map(|line| (*line).to_owned()).collect()),
-                ..CrashReport::default()
-            };
-            let mut review = Review::default();
-            review.add_baseline(&report(usual));
-            let warnings = review.add_pass(&CrashReport { has_ignored_error: true, ..report(after_error) });
-            warnings.iter().any(|it| it.id == Id::IgnoredDiskError)
-        };
-        assert!(!warns(Some(&["saved"]), Some(&[])));
-        assert!(warns(Some(&["saved"]), None));
-        assert!(warns(Some(&[]), Some(&["write error"])));
-        assert!(warns(None, None));
-    }
 
     #[test]
     fn unusual_output_is_a_warning_only_with_a_new_error_or_another_verdict() {

@@ -13,7 +13,7 @@ use eraft_testbed_core::shrink::{Effort, RUNS_MAX, Search, ShrinkError};
 use eraft_testbed_core::{Case, RunResult, output};
 use eraft_testbed_os::interrupt;
 
-use super::advice::{DOWN_MS, OldState, REJECTS_OLD_STATE};
+use super::advice::{DOWN_MS, OldState, REJECTS_OLD_STATE, claim_success};
 use super::causes::Causes;
 use super::review::Review;
 use crate::campaign::progress::{Progress, watch_shrinking};
@@ -24,7 +24,7 @@ use crate::campaign::{parallel, paths};
 use crate::execution::request::Attachment;
 use crate::execution::test::{AsSubject, Test};
 use crate::lock::lock;
-use crate::plan::crash::{Crash, Survey};
+use crate::plan::crash::{Crash, Survey, is_disk_error};
 use crate::plan::{Fault, FaultKind, Plan};
 use crate::recording::artifact::Artifact;
 use crate::recording::crash::{Candidate, Listed, SeenStates};
@@ -135,6 +135,7 @@ impl<'a, W: Write> Sweep<'a, W> {
         sweep.review.add_baseline(&first.crash);
         let result = sweep
             .check_old_state(&first)
+            .and_then(|()| sweep.check_false_claim(&first))
             .and_then(|()| sweep.pass(Some(first), &mut passes[0]))
             .and_then(|()| sweep.pass(None, &mut passes[1]));
         parallel::unless_interrupted(result)?;
@@ -151,6 +152,19 @@ impl<'a, W: Write> Sweep<'a, W> {
         self.rejects_old_state = old_state.is_rejected();
         if self.rejects_old_state {
             self.tally.warn(Id::StrictCheck.with(REJECTS_OLD_STATE), (1, 0));
+        }
+        Ok(())
+    }
+
+    /// Finds out whether the check would notice a command that acknowledges data which it has not stored.
+    fn check_false_claim(&mut self, first: &Outcome) -> Result<(), Failure> {
+        let Options { kind, check_limit_ms, .. } = *self.options;
+        if first.crash.read_output.is_some() || is_disk_error(kind) {
+            let outcome = claim_success((self.test, self.case), &first.crash.output, check_limit_ms)?;
+            self.tally.core_seconds += outcome.core_seconds;
+            if outcome.violation.is_none() {
+                self.review.note_accepted_claim(&first.crash, is_disk_error(kind));
+            }
         }
         Ok(())
     }

@@ -289,7 +289,7 @@ impl Arguments {
         let shell = inputs.shell(&description, &self.copy, &first);
         first.warnings.extend(images::take_warnings());
         first.warnings.extend(shell::warnings(&shell));
-        first.warnings.extend(review::of_check(&self.check, &first.crash));
+        first.warnings.extend(review::of_check(&self.check));
         if first.violation.is_some() {
             artifacts::print_run(out, &case.plan, &first)?;
             let artifact = Artifact::new(&undisturbed.config.name, 0, &case, &first);
