@@ -28,7 +28,7 @@ use crate::recording::observer::{Observer, WORLD};
 use crate::recording::outcome::Outcome;
 use crate::recording::threads::SWITCHES_MAX;
 use crate::rng::Rng;
-use crate::warnings::{Id, rules};
+use crate::warnings::rules;
 
 /// Runs a case, and returns the observer with its results. `client` makes the main function of the clients.
 pub(super) fn run<W: Workload>(
@@ -80,11 +80,6 @@ pub(super) fn run<W: Workload>(
     let mut observer = driver.finish(kernel::now())?;
     driver.supervisor.run.read_last_statements(&mut observer);
     lock(&sessions.clients).finish(&mut observer);
-    if lock(&sessions.clients).ends_without_answer() {
-        let text = "no operation has succeeded after the faults, so the data may be unreadable";
-        let edit = "set `recovers_within` to the time that the programs may need, such as \"30s\"";
-        observer.doubt(WORLD, "", Id::NoSuccess.with(text), edit);
-    }
     driver.judge(&mut observer);
     driver.record_load(&mut observer.outcome, start_up_calls);
     Ok(observer)

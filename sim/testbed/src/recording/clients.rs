@@ -9,7 +9,7 @@ use eraft_testbed_core::timeline::Asked;
 use crate::description::config::{Config, ReadBack};
 use crate::description::workload::{Event, Findings, History, Workload};
 use crate::plan::{MS, NodeId, Operation, Plan, RequestId};
-use crate::recording::observer::Observer;
+use crate::recording::observer::{Observer, WORLD};
 use crate::warnings::{Excuse, Id};
 
 /// A client with retries tries each node this many times.
@@ -45,8 +45,8 @@ pub(crate) struct Clients<W: Workload> {
     history: History<W>,
     nodes: Vec<NodeId>,
     retries: bool,
-    /// Whether messages allow for errors that leave an outcome unknown, which the clients of programs report.
-    mentions_errors: bool,
+    /// Whether the clients are programs. Those also report errors that leave an outcome unknown.
+    are_programs: bool,
     /// The end of the fault phase, once the plan has begun.
     faults_end: u64,
     /// How much later than planned the final operations start, in nanoseconds. It is known when the faults have ended.
@@ -116,7 +116,7 @@ impl<W: Workload> Clients<W> {
             },
             nodes: plan.servers(),
             retries: config.retries,
-            mentions_errors: config.kind.programs().is_some(),
+            are_programs: config.kind.programs().is_some(),
             faults_end: u64::MAX,
             #[cfg(feature = "tokio")]
             final_delay: 0,
@@ -163,12 +163,27 @@ impl<W: Workload> Clients<W> {
         self.calls.get(&id).is_none_or(|call| call.ended.is_some() || call.has_given_up)
     }
 
-    /// Whether operations have succeeded, but none of the final ones, which no oracle has required.
-    #[cfg(feature = "programs")]
-    pub fn ends_without_answer(&self) -> bool {
+    /// Leaves the run undecided if operations have succeeded, but none of the final ones, which no oracle has required.
+    fn doubt_recovery(&self, observer: &mut Observer) {
         let has_succeeded = |call: &Call<W>| call.answered_by.is_some();
         let finals = || self.calls.values().filter(|call| call.planned.is_final);
-        self.calls.values().any(has_succeeded) && finals().next().is_some() && !finals().any(has_succeeded)
+        if !self.calls.values().any(has_succeeded) || finals().next().is_none() || finals().any(has_succeeded)
+        {
+            return;
+        }
+        let was_asked = |node: &NodeId| {
+            finals().any(|call| call.first_node == *node || call.attempts >= self.nodes.len())
+        };
+        let edit = if self.are_programs {
+            "set `recovers_within` to the time that the programs may need, such as \"30s\""
+        } else if self.nodes.iter().all(was_asked) {
+            "add `.check(oracles::recovers_within(…))` with the time that the nodes may need"
+        } else {
+            // A protocol's clients may have missed the only node that serves requests.
+            return;
+        };
+        let text = "no operation has succeeded after the faults, so the data may be unreadable";
+        observer.doubt(WORLD, "", Id::NoSuccess.with(text), edit);
     }
 
     /// Whether all final operations are over.
@@ -220,8 +235,7 @@ impl<W: Workload> Clients<W> {
                 let how = if call.ended.is_some() { "was rejected" } else { "got no answer" };
                 let after = call.began.unwrap_or(0).saturating_sub(self.faults_end) as f64 / 1e9;
                 let attempts = eraft_testbed_core::plural::count(call.attempts as u64, "attempt");
-                let errors =
-                    if self.mentions_errors && call.ended.is_none() { " or only an error" } else { "" };
+                let errors = if self.are_programs && call.ended.is_none() { " or only an error" } else { "" };
                 let lost = if call.reads_back { "written data cannot be read: " } else { "" };
                 let message = format!(
                     "{lost}request {id}, {op}, {how}{errors} in {attempts}; it was sent to {node} {after:.1} s after the faults had ended"
@@ -293,6 +307,9 @@ impl<W: Workload> Clients<W> {
         let checked = (has_passed || self.history.wants_intervals).then(|| W::check(&self.history)).flatten();
         if let Some(checked) = &checked {
             self.report(&checked.findings, observer);
+        }
+        if !observer.has_failed() {
+            self.doubt_recovery(observer);
         }
         let begun = || self.calls.iter().filter_map(|(id, call)| Some((*id, call.began?, call)));
         let succeeded = begun().filter(|(.., call)| matches!(call.ended, Some((_, Some(_)))));

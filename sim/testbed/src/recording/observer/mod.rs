@@ -207,7 +207,6 @@ impl Observer {
 
     /// Records a failure that may or may not be a bug, with the `edit` that would decide it. The run continues, and may still find a
     /// violation.
-    #[cfg(feature = "programs")]
     pub fn doubt(&mut self, node: NodeId, class: &str, warning: Warning, edit: &str) {
         if self.outcome.levels.of(warning.id) != Level::Undecided {
             return self.warn_of(node, warning);
