@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::stacks;
 use crate::recording::output::is_sdk_banner;
 
 /// What precedes the output in a message.
@@ -15,34 +16,6 @@ const ERROR_DISTANCE_MAX: usize = 6;
 const PROGRAM_QUOTE_BYTES: usize = 300;
 /// Labels are only found in this much of an incomplete line.
 const KEPT_BYTES_MAX: usize = 1 << 16;
-
-/// Whether a line belongs to the stack trace of Node.js, Java, .NET, Ruby or Rust, which follows the error itself.
-fn is_frame(line: &str) -> bool {
-    let is_indented = line.starts_with(char::is_whitespace);
-    (is_indented && ["at ", "from ", "... "].iter().any(|start| line.trim_start().starts_with(start)))
-        || ["Node.js v", "note: run with `RUST_BACKTRACE"].iter().any(|start| line.starts_with(start))
-}
-
-/// Whether a line accompanies an error of Python, Node.js, Rust or a shell, without saying which.
-fn is_boilerplate(line: &str) -> bool {
-    let starts = [
-        "Traceback (most recent",
-        "During handling of the above",
-        "The above exception was",
-        "Emitted 'error' event on",
-    ];
-    starts.iter().any(|start| line.starts_with(start))
-        || line == "Terminated"
-        || (line.starts_with("thread '") && line.contains(" panicked at ") && line.ends_with(':'))
-}
-
-/// Whether a line is source code in a stack trace. Python prints that below its place, and Node.js with its place above a line of carets.
-fn is_source(lines: &[&str], place: usize) -> bool {
-    let is_carets = |line: &&str| line.contains('^') && line.trim().trim_matches('^').is_empty();
-    lines.iter().skip(place + 1).take(2).any(is_carets)
-        || (lines[place].starts_with("    ")
-            && lines[..place].last().is_some_and(|line| line.starts_with("  File \"")))
-}
 
 /// Keeps both ends of a text that has more than `limit` characters. The cause of an error is often at its end.
 pub(super) fn shortened(text: &str, limit: usize) -> String {
@@ -85,9 +58,7 @@ impl Tail {
     /// The output since the command has last received data, without stack frames and the source code in them.
     pub fn last_words(&self) -> Vec<String> {
         let text = String::from_utf8_lossy(&self.bytes[self.received_at..]);
-        let lines: Vec<&str> = text.lines().collect();
-        let words = (0..lines.len()).filter(|place| !is_frame(lines[*place]) && !is_source(&lines, *place));
-        words.map(|place| lines[place].to_owned()).collect()
+        stacks::lines_without_frames(&text).into_iter().map(str::to_owned).collect()
     }
 
     /// The lines that say something. With `skips_stacks`, they end where a final stack trace begins.
@@ -98,15 +69,7 @@ impl Tail {
             .filter(|line| line.contains(char::is_alphanumeric) && !is_sdk_banner(line))
             .collect();
         if skips_stacks {
-            let go_stacks =
-                lines.iter().position(|line| line.starts_with("goroutine ") && line.ends_with("]:"));
-            // Node.js prints the fields of an error between its frames and its version.
-            let last_frame =
-                lines.iter().rposition(|line| is_frame(line) && line.starts_with(char::is_whitespace));
-            let of_node =
-                last_frame.filter(|_| lines.last().is_some_and(|line| line.starts_with("Node.js v")));
-            lines.truncate(go_stacks.or(of_node).unwrap_or(lines.len()));
-            while lines.pop_if(|line| is_frame(line)).is_some() {}
+            stacks::drop_final_trace(&mut lines);
         }
         lines.into_iter().map(quoted).collect()
     }
@@ -115,16 +78,16 @@ impl Tail {
     /// stack traces.
     pub fn other_lines(&self, is_known: impl Fn(&str) -> bool) -> Vec<String> {
         let text = self.text();
-        let lines: Vec<&str> = text.lines().take_while(|line| !line.starts_with("goroutine ")).collect();
         let mut others = Vec::new();
         let mut known_indent = None;
-        for (place, line) in lines.iter().enumerate().filter(|(_, line)| line.contains(char::is_alphanumeric))
+        for line in
+            stacks::lines_without_frames(&text).into_iter().filter(|it| it.contains(char::is_alphanumeric))
         {
             let indent = line.len() - line.trim_start().len();
             known_indent = known_indent.filter(|known| indent > *known);
-            known_indent = known_indent.or((is_known(line) || is_boilerplate(line)).then_some(indent));
-            if !(known_indent.is_some() || is_frame(line) || is_source(&lines, place) || is_sdk_banner(line))
-            {
+            known_indent =
+                known_indent.or((is_known(line) || stacks::is_boilerplate(line)).then_some(indent));
+            if known_indent.is_none() && !is_sdk_banner(line) {
                 others.push(quoted(line));
             }
         }
@@ -133,7 +96,8 @@ impl Tail {
 
     /// Adds the cause of a failure to a `quote` that lacks it.
     pub fn with_cause(&self, quote: String) -> String {
-        let cause = self.go_panic().or_else(|| self.omitted_error(&quote));
+        let function = stacks::go_panic(&self.text()).map(|name| format!(" | in {name}"));
+        let cause = function.or_else(|| self.omitted_error(&quote));
         quote + &cause.unwrap_or_default()
     }
 
@@ -143,19 +107,6 @@ impl Tail {
             |line: &String| ["error:", "fatal:", "curl: ("].iter().any(|it| line.to_lowercase().contains(it));
         let error = self.lines(true).into_iter().rev().take(ERROR_DISTANCE_MAX).find(is_error)?;
         (!quote.contains(&error)).then(|| format!("; before that: {error}"))
-    }
-
-    /// Names the function in which a Go program has panicked, if it has.
-    fn go_panic(&self) -> Option<String> {
-        let text = self.text();
-        let stack =
-            text.lines().skip_while(|line| !(line.starts_with("goroutine ") && line.ends_with("[running]:")));
-        // Each function is followed by an indented line with its file.
-        let calls = stack.skip(1).filter(|line| !line.starts_with('\t'));
-        let mut functions = calls.map_while(|line| Some(line.rsplit_once('(')?.0));
-        let is_runtime =
-            |name: &str| name == "panic" || name.starts_with("runtime.") || name.starts_with("internal/");
-        functions.find(|name| !is_runtime(name)).map(|name| format!(" | in {name}"))
     }
 
     /// Whether Go's runtime has reported a signal such as `SIGSEGV`. The program then exits with status 2.
@@ -222,16 +173,6 @@ impl Lines {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    #[ignore = "slower"]
-    fn go_panic_names_the_first_function_outside_the_runtime() {
-        let mut tail = Tail::default();
-        tail.add(b"panic: nil map\n");
-        assert_eq!(tail.go_panic(), None);
-        tail.add(b"\ngoroutine 7 [running]:\npanic({0x4, 0x5})\n\t/go/panic.go:1\nmain.(*Store).Put(0xc0)\n\t/src/a.go:4 +0x25\n");
-        assert_eq!(tail.go_panic().unwrap(), " | in main.(*Store).Put");
-    }
 
     #[test]
     #[ignore = "slower"]

@@ -31,6 +31,7 @@ mod run;
 mod runner;
 pub(crate) mod scripts;
 mod setup;
+mod stacks;
 mod statements;
 mod supervisor;
 mod survey;
