@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 
 /// The maximum number of characters that [`message`] keeps.
-const MESSAGE_CHARS_MAX: usize = 1000;
+pub const MESSAGE_CHARS_MAX: usize = 1000;
 
 /// Whether `character` can move the cursor, start a new line or reorder the text around it.
 fn needs_escape(character: char) -> bool {

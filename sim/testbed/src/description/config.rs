@@ -106,6 +106,7 @@ pub(crate) struct ProgramSettings {
     pub invocations_max: u64,
     pub outage_max: Duration,
     /// Whether the test sets `max_outage`, so that a failure during an outage counts like any other.
+    #[cfg_attr(not(feature = "programs"), allow(dead_code, reason = "only programs have outages"))]
     pub must_outlast_outages: bool,
     /// Whether workloads run during outages, if the test has chosen that.
     pub in_flight: Option<bool>,

@@ -108,7 +108,7 @@ impl Declarations {
 
     fn giving_up_edit(&self, output: &Tail) -> String {
         let status =
-            "let it exit with status 75 when it gives up, but not when a clean-up follows another failure";
+            "let it exit with status 75 when it gives up, and only if nothing else has failed before";
         match &self.texts {
             Some(_) => status.to_owned(),
             None => match USUAL_TEXTS.iter().find(|texts| ends_with(output, texts)) {

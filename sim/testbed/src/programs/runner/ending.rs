@@ -2,6 +2,7 @@
 
 use std::process::ExitStatus;
 
+use eraft_checker::internal::text::MESSAGE_CHARS_MAX;
 use eraft_testbed_os::kernel::{self, Kernel};
 
 use super::{Runner, Running};
@@ -18,7 +19,15 @@ use crate::warnings::Id;
 /// The range of the pause between two attempts, which grows with the time since the first.
 const RETRY_DELAY: (u64, u64) = (20 * MS, 1_000 * MS);
 /// The length of an undecided run's evidence and edit together. A longer message would be printed without its middle.
-const DOUBT_CHARS_MAX: usize = 980;
+const DOUBT_CHARS_MAX: usize = MESSAGE_CHARS_MAX - 20;
+
+/// How far the faults explain a failure of a command.
+enum Explanation {
+    None,
+    /// The test does not say whether the command has given up. The text tells when it has failed.
+    Possible(&'static str),
+    Excuse(Excuse),
+}
 
 impl Runner<'_> {
     pub(super) fn finish(&mut self, label: u32, result: Result<ExitStatus, String>) {
@@ -38,19 +47,10 @@ impl Runner<'_> {
         self.draw_end(label, &how);
         let name = &command.name;
         let has_given_up = status.is_some_and(|it| self.declarations.is_giving_up(it, &output));
-        // Disk errors and `SIGTERM` would excuse a workload's failed assertion too, so it must declare these failures.
-        let needs_declaration = running.queue.is_none()
-            && self.settings.crash_points.is_none()
-            && !has_given_up
-            && status.is_some_and(|it| is_error(it) && !is_terminated(it));
-        let mut excuse = self.excuse_of(&running, status, has_given_up);
-        let cause = match excuse.take_if(|it| needs_declaration && *it != Excuse::ChildKilled) {
-            Some(Excuse::DiskError) => Some("after an injected disk error"),
-            Some(_) => Some("during the shutdown of its host"),
-            None if self.is_outside_faults(&running) => None,
-            None => status
-                .filter(|it| self.run.fails_during_outage(running.since, *it))
-                .map(|_| "during or soon after a long outage"),
+        let (excuse, open_cause) = match self.explain(&running, status, has_given_up) {
+            Explanation::Excuse(excuse) => (Some(excuse), None),
+            Explanation::Possible(cause) if !self.declarations.are_complete() => (None, Some(cause)),
+            _ => (None, None),
         };
         let (host, shared) = (running.host, &self.shared);
         shared.observe(|observer| match excuse.zip(status) {
@@ -76,7 +76,6 @@ impl Runner<'_> {
             }
             None => {}
         });
-        let open_cause = cause.filter(|_| excuse.is_none() && !self.declarations.are_complete());
         let is_open = open_cause.is_some();
         if let Some(cause) = open_cause {
             self.doubt(&running, Id::OutageError, "", &format!("{how} {cause}{tail}"), &output);
@@ -152,27 +151,37 @@ impl Runner<'_> {
         }
     }
 
-    /// The rule that would permit a failure of a command. `status` is missing if the command could not start.
-    fn excuse_of(&self, running: &Running, status: Option<ExitStatus>, has_given_up: bool) -> Option<Excuse> {
+    /// `status` is missing if the command could not start.
+    fn explain(&self, running: &Running, status: Option<ExitStatus>, has_given_up: bool) -> Explanation {
         let Running { host, since, .. } = *running;
+        let (is_workload, is_crash_test) = (running.queue.is_none(), self.settings.crash_points.is_some());
         if self.settings.commands[running.command].stage == Stage::Ready {
-            return Some(Excuse::NotReady);
+            return Explanation::Excuse(Excuse::NotReady);
         }
         if self.is_outside_faults(running) {
-            return None;
+            return Explanation::None;
         }
-        if running.queue.is_none() && status.is_some_and(|it| self.run.passes_on_kill(host, since, it)) {
-            return Some(Excuse::ChildKilled);
+        if is_workload && status.is_some_and(|it| self.run.passes_on_kill(host, since, it)) {
+            return Explanation::Excuse(Excuse::ChildKilled);
         }
+        // Disk errors and `SIGTERM` would excuse a workload's failed assertion too, so it must declare these failures.
+        let is_undeclared = is_workload
+            && !is_crash_test
+            && !has_given_up
+            && status.is_some_and(|it| is_error(it) && !is_terminated(it));
+        let unless_undeclared = |excuse, cause| {
+            if is_undeclared { Explanation::Possible(cause) } else { Explanation::Excuse(excuse) }
+        };
         match self.shared.excuse_of(host) {
-            Some(Excuse::DiskError)
-                if self.settings.crash_points.is_some() || self.run.has_met_disk_error(host, since) =>
-            {
-                Some(Excuse::DiskError)
+            Some(Excuse::DiskError) if is_crash_test || self.run.has_met_disk_error(host, since) => {
+                unless_undeclared(Excuse::DiskError, "after an injected disk error")
             }
-            Some(Excuse::Shutdown) => Some(Excuse::Shutdown),
-            _ if has_given_up && self.may_have_met_fault(running) => Some(Excuse::GaveUp),
-            _ => None,
+            Some(Excuse::Shutdown) => unless_undeclared(Excuse::Shutdown, "during the shutdown of its host"),
+            _ if has_given_up && self.may_have_met_fault(running) => Explanation::Excuse(Excuse::GaveUp),
+            _ if status.is_some_and(|it| self.run.fails_during_outage(since, it)) => {
+                Explanation::Possible("during or soon after a long outage")
+            }
+            _ => Explanation::None,
         }
     }
 
