@@ -283,7 +283,10 @@ impl<'a> Runner<'a> {
         self.steps(Stage::Check).into_iter().chain(chosen).collect()
     }
 
-    /// The workloads that must show that the programs have recovered from an outage, or from a fault on which one has given up.
+    /// The workloads that must show that the programs have recovered.
+    ///
+    /// Their writes can repair what a fault has damaged. After short faults on which none has given up, they therefore run only
+    /// if no check would look for that damage.
     pub fn final_workloads(&self, plan: &Plan) -> Vec<(Host, usize)> {
         let workloads = self.settings.workloads();
         let has_singleton =
@@ -293,11 +296,17 @@ impl<'a> Runner<'a> {
         let stages = [Stage::Anytime, Stage::Parallel, Stage::Serial]
             .into_iter()
             .filter(|it| has_drivers || !it.is_driver());
-        let is_due = plan.outage().is_some() || self.has_unknown_outcome;
+        let is_unchecked =
+            !plan.faults.is_empty() && self.settings.crash_points.is_none() && !self.has_final_commands();
+        let is_due = plan.outage().is_some() || self.has_unknown_outcome || is_unchecked;
         let steps = stages.filter(|_| is_due).flat_map(|stage| self.steps(stage));
         steps
             .filter(|(_, it)| self.settings.is_selected(&self.settings.commands[*it], plan.settings_seed))
             .collect()
+    }
+
+    fn has_final_commands(&self) -> bool {
+        self.settings.commands.iter().any(|it| it.stage.is_final())
     }
 
     /// Starts workloads as soon as their hosts are ready.
@@ -320,7 +329,7 @@ impl<'a> Runner<'a> {
     /// Queues the health checks of the running services again, unless the test has final commands. Those may have removed what a
     /// health check needs, as a test suite does that drops its database.
     pub fn repeat_health_checks(&mut self) {
-        if !self.settings.commands.iter().any(|it| it.stage.is_final()) {
+        if !self.has_final_commands() {
             let mut checks = self.health_checks();
             checks.retain(|&(host, _)| self.run.is_service(host) && !self.run.has_completed(host));
             self.enqueue(checks);
