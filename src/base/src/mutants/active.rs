@@ -64,9 +64,12 @@ impl Mutants {
         knob
     }
 
-    /// Whether any mutant is active, an extension disabled or the knob set.
+    /// Whether any mutant is active. Assertions then leave the bug to the oracles.
     pub fn is_any(self) -> bool {
-        self != Self::default().in_process(self.process())
+        #[cfg(feature = "mutants")]
+        return self.active.is_some();
+        #[cfg(not(feature = "mutants"))]
+        false
     }
 
     /// The mutant of code that belongs to no node, such as a backup command. There is none unless a test has activated one.
