@@ -20,4 +20,12 @@ impl AnyArtifact {
             None => Artifact::parse(text).map(Box::new).map(Self::Cluster),
         })
     }
+
+    /// The oracle that has failed.
+    pub fn oracle(&self) -> Option<&str> {
+        match self {
+            Self::Cluster(artifact) => artifact.violation.as_ref().map(|violation| &*violation.oracle),
+            Self::Finding(finding) => Some(&finding.violation.oracle),
+        }
+    }
 }

@@ -8,11 +8,11 @@ use eraft_testbed_core::ci::{self, FailedRun, Suite};
 
 use super::Failure;
 use super::summary::{NO_RUNS, Statistics};
-use crate::fuzz::{Line, Run, Summary};
+use crate::fuzz::{Finding, Line, Run, Summary};
 use crate::outcome::Verdict;
 use crate::plural::count;
 
-/// Writes a JUnit file with one suite per scenario. An interrupted campaign adds a suite with an error, and one with `options`
+/// Writes a JUnit file with one suite per scenario, and one failure per finding. An interrupted campaign adds a suite with an error, and one with `options`
 /// a suite with a skipped case, which CI systems show beside a pass.
 pub(super) fn junit(
     path: &Path,
@@ -59,8 +59,18 @@ fn suite(scenario: &str, lines: &[&Line], summary: &Summary) -> Suite {
     let number = |verdict| lines.iter().filter(|line| line.verdict == verdict).count() as u64;
     let mut suite = Suite::new(scenario);
     suite.add_passed(number(Verdict::Pass), lines.iter().map(|line| line.wall_seconds).sum());
-    for line in lines.iter().filter(|line| line.is_finding()) {
-        suite.add_failed(&failed_run(line), line.wall_seconds);
+    let findings = &summary.findings;
+    for finding in findings.findings.iter().filter(|finding| finding.first.scenario == scenario) {
+        suite.add_failed(&failed_run(finding), finding.first.wall_seconds);
+    }
+    let is_listed_here = |line: &Line| {
+        findings.position(line).is_some_and(|it| findings.findings[it].first.scenario == scenario)
+    };
+    if let others @ 1.. = lines.iter().filter(|line| line.is_finding() && !is_listed_here(line)).count() {
+        suite.add_check(
+            &count(others as u64, "failed run"),
+            Some("their findings are reported with other scenarios"),
+        );
     }
     if let vacuous @ 1.. = number(Verdict::Vacuous) {
         suite.add_check(&count(vacuous, "vacuous run"), Some("a fault or an oracle was not exercised"));
@@ -72,8 +82,10 @@ fn suite(scenario: &str, lines: &[&Line], summary: &Summary) -> Suite {
     suite
 }
 
-fn failed_run(line: &Line) -> FailedRun {
-    FailedRun::new(line.seed, line.verdict, line.violation.as_deref(), &line.commands())
+fn failed_run(Finding { first, runs }: &Finding) -> FailedRun {
+    let mut details = first.commands();
+    details.extend((*runs > 1).then(|| format!("{runs} runs have failed in this way")));
+    FailedRun::new(first.seed, first.verdict, first.violation.as_deref(), &details)
 }
 
 /// Writes the campaign summary as JSON.
@@ -82,9 +94,9 @@ pub(super) fn summary(path: &Path, summary: &impl serde::Serialize) -> Result<()
     std::fs::write(path, text + "\n").map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
 }
 
-/// Prints a GitHub annotation for a run that did not pass.
-pub(super) fn github(out: &mut impl Write, line: &Line) -> Result<(), Failure> {
-    failed_run(line).annotate(out, &line.scenario, &line.scenario_file)
+/// Prints a GitHub annotation for a finding.
+pub(super) fn github(out: &mut impl Write, finding: &Finding) -> Result<(), Failure> {
+    failed_run(finding).annotate(out, &finding.first.scenario, &finding.first.scenario_file)
 }
 
 #[cfg(test)]
@@ -116,14 +128,20 @@ mod tests {
         Run::from(line)
     }
 
+    fn summary_of(runs: &[Run]) -> Summary {
+        let mut summary = Summary::default();
+        runs.iter().for_each(|run| _ = summary.findings.add(&run.line));
+        summary
+    }
+
     #[test]
     fn junit_counts_and_escapes() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("missing/junit.xml");
         let found = Violation::new("raft.vote_once", "\"n1\"\tvoted \u{1b}& voted\u{7}\u{ffff}");
-        let summary = Summary { vacuous: vec!["a<b: net.loss".to_owned()], ..Summary::default() };
-        junit(&path, &[run(1, None), run(2, Some(found)), run(3, None)], &summary, &Statistics::default())
-            .unwrap();
+        let runs = [run(1, None), run(2, Some(found)), run(3, None)];
+        let summary = Summary { vacuous: vec!["a<b: net.loss".to_owned()], ..summary_of(&runs) };
+        junit(&path, &runs, &summary, &Statistics::default()).unwrap();
         let text = std::fs::read_to_string(path).unwrap();
         assert!(
             text.contains(
@@ -141,21 +159,21 @@ mod tests {
     }
 
     #[test]
-    fn junit_has_no_passing_case_if_every_seed_fails() {
+    fn junit_has_one_case_if_every_seed_fails_alike() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("junit.xml");
         let failed = [1, 2].map(|seed| run(seed, Some(Violation::new("raft.vote_once", "n1 voted twice"))));
-        junit(&path, &failed, &Summary::default(), &Statistics::default()).unwrap();
+        junit(&path, &failed, &summary_of(&failed), &Statistics::default()).unwrap();
         let text = std::fs::read_to_string(path).unwrap();
-        assert!(text.contains(r#"tests="2" skipped="0" errors="0" failures="2" time="1.000""#), "{text}");
-        assert!(!text.contains("seeds pass"), "{text}");
+        assert!(text.contains(r#"tests="1" skipped="0" errors="0" failures="1" time="1.000""#), "{text}");
+        assert!(text.contains("2 runs have failed in this way") && !text.contains("seeds pass"), "{text}");
     }
 
     #[test]
     fn an_annotation_is_one_line() {
         let mut out = Vec::new();
         let found = Violation::new("raft.vote_once", "100% of n1\nvoted");
-        github(&mut out, &run(2, Some(found)).line).unwrap();
+        github(&mut out, &Finding { first: run(2, Some(found)).line, runs: 1 }).unwrap();
         assert_eq!(
             String::from_utf8(out).unwrap(),
             "::error file=scenarios/swarm/kv.toml,title=a<b seed 2%3A fail raft.vote_once::100%25 of n1%0Avoted%0Acargo sim \
@@ -167,7 +185,7 @@ mod tests {
     fn github_annotation_escapes_control_characters() {
         let mut out = Vec::new();
         let line = Line { scenario: "a\u{1b}[2J\r".to_owned(), ..run(2, None).line };
-        github(&mut out, &line).unwrap();
+        github(&mut out, &Finding { first: line, runs: 1 }).unwrap();
         assert!(String::from_utf8(out).unwrap().contains(r"title=a\u{1b}[2J\r seed 2"));
     }
 }

@@ -10,9 +10,9 @@ use indicatif::{ProgressBar, ProgressStyle};
 use super::output::{self, Output, Stream};
 use super::summary::{self, Statistics};
 use super::{Failure, fuzz};
-use crate::artifact::{Versions, shell_word};
-use crate::forever::{self, Finding, News, Onlooker, State, StateError};
-use crate::fuzz::{Campaign, Head, Run, claim};
+use crate::artifact::shell_word;
+use crate::forever::{self, News, Onlooker, Sighting, State};
+use crate::fuzz::{Campaign, Finding, Head, claim, results};
 use crate::outcome::Verdict;
 use crate::runner::{self, Simulate};
 
@@ -20,12 +20,6 @@ use crate::runner::{self, Simulate};
 const STATUS_EVERY: Duration = Duration::from_secs(60);
 /// The state and the page are written at most this often, unless there is a new finding.
 const WRITE_EVERY: Duration = Duration::from_secs(10);
-
-impl From<StateError> for Failure {
-    fn from(error: StateError) -> Self {
-        Failure::usage(error.0)
-    }
-}
 
 /// Watches the clock and the stop signal, and shows how many runs there were.
 struct Watch<'a> {
@@ -39,8 +33,7 @@ struct Watch<'a> {
 
 impl Onlooker for Watch<'_> {
     fn is_over(&self) -> bool {
-        let is_late = self.campaign.time.is_some_and(|time| self.begun.elapsed() >= time);
-        is_late || self.campaign.stop.load(Ordering::SeqCst)
+        self.campaign.is_over(self.begun)
     }
 
     fn ran(&self) {
@@ -62,6 +55,7 @@ impl Watch<'_> {
 /// Everything that a campaign writes, and where.
 struct Desk<'a, W> {
     campaign: &'a Campaign,
+    head: &'a Head,
     simulate: Simulate,
     output: Output,
     out: &'a mut W,
@@ -94,14 +88,17 @@ pub(super) fn execute(
     std::fs::create_dir_all(&campaign.out)
         .map_err(|error| Failure::usage(format!("{}: {error}", campaign.out.display())))?;
     let _lock = claim(&campaign.out).map_err(Failure::usage)?;
-    if !is_resumed && let Some(path) = State::existing_path(&campaign.out) {
+    if !is_resumed && let Some(path) = State::existing_path(&campaign.out, &head) {
         let why = "an earlier campaign is stored here; continue it with --resume, or choose another --out";
         return Err(Failure::usage(format!("{}: {why}", path.display())));
     }
     let known = if is_resumed { State::read(&campaign.out, &head, &campaign.sources)? } else { None };
-    let mut state = known.unwrap_or_else(|| State::new(head));
+    let mut state = known.unwrap_or_default();
+    if !results::is_continuous(&campaign.out.join(results::file_name(campaign.shard))) {
+        fuzz::keep_earlier_results(campaign)?;
+    }
     // Write immediately, so that an unwritable directory is reported before hours of runs.
-    state.write(&campaign.out)?;
+    state.write(&campaign.out, &head)?;
     let watch = Watch {
         campaign,
         begun: Instant::now(),
@@ -111,19 +108,20 @@ pub(super) fn execute(
     };
     let now = Instant::now();
     let again = command(campaign, selection.words);
-    let mut desk = Desk { campaign, simulate, output, out, written: now, said: now, again: again.clone() };
+    let mut desk =
+        Desk { campaign, head: &head, simulate, output, out, written: now, said: now, again: again.clone() };
     let ended = desk.work(&watch, &mut state);
     watch.bar.finish_and_clear();
     state.seconds = watch.passed();
-    let written = state.write(&campaign.out).and_then(|()| state.write_page(&campaign.out, &again, false));
+    let written = desk.save(&state, false);
     // On a full disk, for example, or after a run that broke the simulator.
-    let page = ended.and_then(|()| written.map_err(Failure::from)).map_err(|Failure { code, message }| {
-        Failure { code, message: format!("{message}; the campaign stopped; resume it with: {again}") }
+    let page = ended.and_then(|()| written).map_err(|Failure { code, message }| Failure {
+        code,
+        message: format!("{message}; the campaign stopped; resume it with: {again}"),
     })?;
     let summary = state.summary();
-    let lines = state.findings.iter().map(|finding| Run::from(finding.line.clone()));
     let statistics = Statistics::default().with_options(Some(selection.options));
-    ci.tell(&lines.collect::<Vec<_>>(), &summary, &statistics)?;
+    ci.tell(&[], &summary, &statistics)?;
     let mut facts = summary::facts(&summary, &statistics, runner::peak_memory_bytes(), ci.details);
     // A continuous campaign does not count them.
     facts.retain(|(label, _)| *label != "exemptions");
@@ -135,26 +133,24 @@ pub(super) fn execute(
             output::facts(
                 out,
                 &[
-                    ("findings", state.findings.len().to_string()),
+                    ("findings", summary.findings.findings.len().to_string()),
                     ("page", page.display().to_string()),
                     ("resume", again),
                 ],
             )?;
         }
     }
-    // The summary lacks the findings of earlier builds.
-    let findings = state.findings.iter().map(|finding| finding.line.verdict);
+    // The counts of verdicts lack the findings of earlier builds.
+    let findings = summary.findings.findings.iter().map(|finding| finding.first.verdict);
     Ok(Verdict::worst_exit_code(findings.chain([fuzz::verdict_of(&summary, &statistics)])))
 }
 
 impl<W: Write> Desk<'_, W> {
     fn work(&mut self, watch: &Watch<'_>, state: &mut State) -> Result<(), Failure> {
-        if state.is_rerun_due || state.versions != Versions::current() {
+        if state.is_rerun_due {
             let news = forever::again(self.simulate, self.campaign, state, watch)?;
             self.tell(news, watch, state)?;
-            if !watch.is_over() {
-                (state.versions, state.is_rerun_due) = (Versions::current(), false);
-            }
+            state.is_rerun_due = watch.is_over();
         }
         while !watch.is_over() {
             let news = forever::round(self.simulate, self.campaign, state, watch)?;
@@ -163,17 +159,26 @@ impl<W: Write> Desk<'_, W> {
         Ok(())
     }
 
+    /// Writes the state and the status page, and returns the path of the page.
+    fn save(&self, state: &State, is_running: bool) -> Result<std::path::PathBuf, Failure> {
+        state.write(&self.campaign.out, self.head)?;
+        Ok(forever::write_page(
+            &self.campaign.out,
+            &forever::page(self.head, state, &self.again, is_running),
+        )?)
+    }
+
     /// Saves and reports new findings, and updates the state file and the status page.
     fn tell(&mut self, news: Vec<News>, watch: &Watch<'_>, state: &mut State) -> Result<(), Failure> {
         let is_due = !news.is_empty() || self.written.elapsed() >= WRITE_EVERY;
         for found in news {
             found.keep(self.simulate, state, &self.campaign.out)?;
-            let finding = &state.findings[found.place];
-            watch.bar.suspend(|| self.report(finding))?;
+            if let Some((finding, sighting)) = state.sighted().nth(found.place) {
+                watch.bar.suspend(|| self.report(finding, sighting))?;
+            }
         }
         if is_due {
-            state.write(&self.campaign.out)?;
-            state.write_page(&self.campaign.out, &self.again, true)?;
+            self.save(state, true)?;
             self.written = Instant::now();
         }
         let status = status(state);
@@ -188,14 +193,14 @@ impl<W: Write> Desk<'_, W> {
         Ok(())
     }
 
-    fn report(&mut self, finding: &Finding) -> Result<(), Failure> {
+    fn report(&mut self, finding: &Finding, sighting: &Sighting) -> Result<(), Failure> {
         if self.output == Output::Json {
-            output::json(self.out, &finding.line)?;
+            output::json(self.out, &finding.first)?;
         } else {
             let picture =
-                finding.picture.as_ref().map(|file| self.campaign.out.join(file).display().to_string());
+                sighting.picture.as_ref().map(|file| self.campaign.out.join(file).display().to_string());
             let picture = picture.unwrap_or_else(|| "cannot be written".to_owned());
-            let mut facts = super::run::facts(&finding.line, false);
+            let mut facts = super::run::facts(&finding.first, false);
             facts.push(("timeline", picture));
             output::facts(self.out, &facts)?;
             writeln!(self.out)?;
@@ -211,7 +216,7 @@ fn status(state: &State) -> String {
         .map_or_else(String::new, |bytes| format!(", {}", bytesize::ByteSize(bytes)));
     format!(
         "{} findings, {}, nothing new for {}{memory}",
-        state.findings.len(),
+        state.findings().findings.len(),
         state.summary().coverage.counts(),
         forever::duration(state.seconds - state.news_seconds)
     )

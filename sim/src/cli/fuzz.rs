@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use clap::Args;
+use eraft_sim_pure::watchdog;
 use eraft_testbed_core::files::create_directory;
 use eraft_testbed_core::seeds::{Seeds, Shard};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -22,8 +23,8 @@ use super::{Failure, check_mutant};
 use crate::artifact::{file_word, scenario_words, shell_word};
 use crate::coverage::Coverage;
 use crate::fuzz::{
-    Build, Campaign, Head, Line, ResultsError, Run, Source, Summary, Writer, fuzz, is_written, layers,
-    results,
+    Build, Campaign, Findings, Head, Line, ResultsError, Run, Source, Summary, Writer, fuzz, is_written,
+    layers, results,
 };
 use crate::outcome::Verdict;
 use crate::runner::{self, Simulate};
@@ -68,7 +69,7 @@ pub(super) struct Arguments {
     /// Directory for the results and the artifacts of failing runs.
     #[arg(long, value_name = "DIR", default_value = "artifacts", env = "ERAFT_OUT")]
     out: PathBuf,
-    /// Continue after a failure.
+    /// Continue after a failure. Runs that fail in the same way are reported once, and the first three get an artifact.
     #[arg(long, env = "ERAFT_KEEP_GOING")]
     keep_going: bool,
     /// Run new seeds until Ctrl-C, in bounded memory, and report each distinct failure once. The page index.html in
@@ -94,7 +95,7 @@ pub(super) struct Ci {
     /// Write the summary as JSON: counts, and the protocol states and pairs of faults that no run reached.
     #[arg(long, value_name = "FILE", env = "ERAFT_SUMMARY")]
     summary: Option<PathBuf>,
-    /// Print a GitHub Actions annotation to standard error for each failure.
+    /// Print a GitHub Actions annotation to standard error for each finding.
     #[arg(long, env = "ERAFT_GITHUB")]
     github: bool,
     /// List every counter, unreached state and pair of faults in the summary.
@@ -120,8 +121,8 @@ impl Ci {
         statistics: &Statistics,
     ) -> Result<(), Failure> {
         if self.github {
-            for line in runs.iter().map(|run| &run.line).filter(|line| line.is_finding()) {
-                ci::github(&mut Stream(std::io::stderr()), line)?;
+            for finding in &summary.findings.findings {
+                ci::github(&mut Stream(std::io::stderr()), finding)?;
             }
         }
         if let Some(path) = &self.summary {
@@ -142,6 +143,10 @@ impl Arguments {
 }
 
 impl Arguments {
+    fn is_resumed(&self) -> bool {
+        self.resume || watchdog::has_restarted()
+    }
+
     /// The scenarios of the default campaign, with the overrides. It is an error if those fit none of them.
     fn default_sources(&self) -> Result<Vec<Source>, Failure> {
         if let Some(skip) = self.overrides.set.iter().find(|it| it.key() == "checks.skip") {
@@ -214,7 +219,7 @@ impl Arguments {
         };
         let head = if is_default { layers::head(&campaign) } else { Head::of(&campaign) };
         let results = self.out.join(results::file_name(campaign.shard));
-        if self.resume && !self.forever && results.exists() {
+        if self.is_resumed() && !self.forever && results.exists() {
             let (stored, done, _) = results::read(&results)?;
             if let Some(why) = head.difference(&stored) {
                 let why = format!(
@@ -278,7 +283,7 @@ pub(super) fn execute(
         return super::forever::execute(
             &campaign,
             selection,
-            arguments.resume,
+            arguments.is_resumed(),
             &arguments.ci,
             simulate,
             output,
@@ -286,18 +291,8 @@ pub(super) fn execute(
         );
     }
     let bar = progress(head.planned());
-    let is_new = !arguments.resume || is_written(&campaign.out.join(results::file_name(campaign.shard)));
-    if is_new && let Some(kept) = results::keep_interrupted(&campaign.out, campaign.shard)? {
-        let (results, place) = (results::file_name(campaign.shard), kept.display());
-        let what = if is_written(&kept) {
-            format!("another campaign is running in --out; its results file was moved to {place}")
-        } else {
-            format!(
-                "the last campaign in --out was interrupted; its results were moved to {place}; to continue it, \
-                 rename that file to {results} and use --resume"
-            )
-        };
-        output::line(&mut Stream(std::io::stderr()), format!("eraft-sim: {what}"))?;
+    if !arguments.is_resumed() || is_written(&campaign.out.join(results::file_name(campaign.shard))) {
+        keep_earlier_results(&campaign)?;
     }
     let mut writer = Writer::with_options(&campaign.out, &head, Some(arguments.options()), &campaign.done)?;
     let mut runs = campaign.done.clone();
@@ -306,6 +301,8 @@ pub(super) fn execute(
     let mut coverage = Coverage::default();
     campaign.done.iter().for_each(|run| coverage.add(&run.coverage));
     let mut statistics = Statistics::of(&head, &campaign.done).with_options(Some(arguments.options()));
+    let mut findings = Findings::default();
+    campaign.done.iter().for_each(|run| _ = findings.add(&run.line));
     let each = |run: &Run| {
         statistics.add(run);
         let line = &run.line;
@@ -314,7 +311,9 @@ pub(super) fn execute(
         bar.set_message(format!("{} runs, {} not passed, {}", counted.0, counted.1, coverage.counts()));
         bar.inc(1);
         if trouble.is_none() {
-            trouble = bar.suspend(|| tell(&mut writer, out, output, run)).err();
+            let is_new = findings.add(line);
+            trouble =
+                watchdog::uninterrupted(|| bar.suspend(|| tell(&mut writer, out, output, run, is_new))).err();
             // Results that cannot be recorded are lost, so the campaign begins no more runs.
             campaign.stop.fetch_or(trouble.is_some(), Ordering::SeqCst);
         }
@@ -350,6 +349,21 @@ pub(super) fn execute(
     Ok(verdict_of(&summary, &statistics).exit_code())
 }
 
+/// Moves the results of an interrupted or running campaign out of the way of a new one, and says so.
+pub(super) fn keep_earlier_results(campaign: &Campaign) -> Result<(), Failure> {
+    let Some(kept) = results::keep_interrupted(&campaign.out, campaign.shard)? else { return Ok(()) };
+    let (results, place) = (results::file_name(campaign.shard), kept.display());
+    let what = if is_written(&kept) {
+        format!("another campaign is running in --out; its results file was moved to {place}")
+    } else {
+        format!(
+            "the last campaign in --out was interrupted; its results were moved to {place}; to continue it, \
+             rename that file to {results} and use --resume"
+        )
+    };
+    output::line(&mut Stream(std::io::stderr()), format!("eraft-sim: {what}"))
+}
+
 pub(super) fn progress(planned: Option<u64>) -> ProgressBar {
     if !std::io::stderr().is_terminal() {
         return ProgressBar::hidden();
@@ -360,17 +374,23 @@ pub(super) fn progress(planned: Option<u64>) -> ProgressBar {
 }
 
 /// Reports a run and records it. A failure is printed even if the results file cannot be written.
-fn tell(writer: &mut Writer, out: &mut impl Write, output: Output, run: &Run) -> Result<(), Failure> {
-    let told = report(out, output, &run.line);
+fn tell(
+    writer: &mut Writer,
+    out: &mut impl Write,
+    output: Output,
+    run: &Run,
+    is_new: bool,
+) -> Result<(), Failure> {
+    let told = report(out, output, &run.line, is_new);
     writer.line(run)?;
     told
 }
 
-/// Reports a run: every run as JSON for programs, in the other formats only the findings.
-fn report(out: &mut impl Write, output: Output, line: &Line) -> Result<(), Failure> {
+/// Reports a run: every run as JSON for programs, in the other formats only the first run of each finding.
+fn report(out: &mut impl Write, output: Output, line: &Line, is_new: bool) -> Result<(), Failure> {
     match output {
         Output::Json => output::json(out, line)?,
-        _ if !line.is_finding() => {}
+        _ if !is_new => {}
         _ => {
             super::run::print(out, line)?;
             writeln!(out)?;
@@ -407,7 +427,7 @@ mod tests {
         let mut writer = Writer::on(std::fs::File::open(read_only.path()).unwrap());
         let (mut out, mut failures) = (Vec::new(), Vec::new());
         fuzz(crate::fuzz::tests::fake, &campaign, |run| {
-            failures.extend(tell(&mut writer, &mut out, Output::Plain, run).err());
+            failures.extend(tell(&mut writer, &mut out, Output::Plain, run, run.line.is_finding()).err());
         })
         .unwrap();
         assert!(failures.len() == 14 && failures[0].message.starts_with("results.jsonl: "), "{failures:?}");

@@ -15,6 +15,7 @@ const REPEAT: Duration = Duration::from_millis(500);
 
 /// The first signal sets `stop`, so that a search returns its results so far. A later one exits the process.
 pub(super) fn end_on_interrupt(stop: &Arc<AtomicBool>) -> Result<(), Failure> {
+    eraft_sim_pure::watchdog::preserve(stop);
     install(stop).map_err(|error| Failure::internal(format!("cannot install signal handlers: {error}")))
 }
 

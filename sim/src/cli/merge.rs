@@ -11,9 +11,6 @@ use super::output::{self, Output, Stream};
 use super::summary::{self, Statistics};
 use crate::fuzz::{Build, Summary, merge, results, summarise};
 
-/// At most this many runs that did not pass are shown; a campaign with a mutant may have thousands.
-const SHOWN_MAX: usize = 20;
-
 #[derive(Debug, Args)]
 #[command(
     after_help = "Exit codes are those of `fuzz`: 0 for a pass, 1 for a violation, 5 if the campaign is undecided or \
@@ -45,13 +42,9 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     match Output::or_default(arguments.output) {
         Output::Json => output::json(out, &statistics.with(&summary))?,
         Output::Table | Output::Plain => {
-            let bad = || runs.iter().map(|run| &run.line).filter(|line| line.is_finding());
-            for line in bad().take(SHOWN_MAX) {
-                super::run::print(out, line)?;
+            for finding in &summary.findings.findings {
+                super::run::print(out, &finding.first)?;
                 writeln!(out)?;
-            }
-            if let Some(more) = bad().count().checked_sub(SHOWN_MAX).filter(|more| *more > 0) {
-                writeln!(out, "and {more} more that did not pass; use --junit FILE to list them all\n")?;
             }
             // Missing shards are reported in the error below.
             let whole = Summary { is_interrupted: false, ..summary.clone() };

@@ -128,7 +128,14 @@ pub(super) fn execute(
     simulate: Simulate,
     out: &mut impl Write,
 ) -> Result<u8, Failure> {
-    let artifact = match AnyArtifact::read(&arguments.artifact)? {
+    let artifact = AnyArtifact::read(&arguments.artifact)?;
+    if artifact.oracle().is_some_and(eraft_sim_pure::watchdog::is_its_oracle) {
+        return Err(Failure::usage(format!(
+            "{}: an endless loop or an abort cannot be shrunk, because each attempt ends the process; `replay` names its function",
+            arguments.artifact.display()
+        )));
+    }
+    let artifact = match artifact {
         AnyArtifact::Cluster(artifact) => artifact,
         AnyArtifact::Finding(finding) => return shrink_finding(arguments, &finding, out),
     };

@@ -295,6 +295,8 @@ pub(super) fn facts(
     if details {
         facts.extend(unreached(&summary.coverage).map(|state| ("never reached", state)));
     }
+    facts.extend(summary.findings.findings.iter().map(|finding| ("finding", finding.summary())));
+    facts.extend(summary.findings.unlisted().map(|text| ("not listed", text)));
     if summary.is_interrupted {
         facts
             .push(("interrupted", "incomplete; rerun the same command with --resume to continue".to_owned()));

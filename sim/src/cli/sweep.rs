@@ -225,10 +225,11 @@ impl Sweep {
     ) -> Result<Vec<Row>, Failure> {
         let mutant = arguments.mutant.as_deref();
         let head = Head::of(&self.variants, mutant);
-        let recorded = if arguments.resume { journal::read_all(&self.directory, &head)? } else { Vec::new() };
+        let is_resumed = arguments.resume || eraft_sim_pure::watchdog::has_restarted();
+        let recorded = if is_resumed { journal::read_all(&self.directory, &head)? } else { Vec::new() };
         let mut rows: BTreeMap<(usize, u64), Row> =
             recorded.into_iter().map(|row| ((row.variant, row.seed), row)).collect();
-        if !arguments.resume {
+        if !is_resumed {
             let shard = arguments.shard.unwrap_or(Shard::WHOLE);
             for note in files::clear(&self.directory, shard, journal, &self.variants)? {
                 output::facts(&mut Stream(std::io::stderr().lock()), &[("kept", note)])?;

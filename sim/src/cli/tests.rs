@@ -571,10 +571,10 @@ fn a_campaign_without_an_end_keeps_its_page_and_begins_nowhere_twice() {
     assert!(run(true).unwrap_err().message.contains("another campaign is writing here"));
     drop(claim);
     assert!(!run(true).unwrap().1.contains("it panicked"), "it is no news any more");
-    attribute_to_another_build(&place.path("out/forever.jsonl"));
+    attribute_to_another_build(&place.path("out/results.jsonl"));
     let head = crate::fuzz::Head::of(&campaign);
     let state = crate::forever::State::read(&campaign.out, &head, &campaign.sources).unwrap().unwrap();
-    assert_eq!((state.summary().runs, state.findings.len(), state.is_rerun_due), (0, 1, true));
+    assert_eq!((state.summary().runs, state.findings().findings.len(), state.is_rerun_due), (0, 1, true));
     let words = "fuzz @fake.toml --forever --seeds 0..9 --out @out";
     assert_eq!(place.run(words, fake, &mut Vec::new()).unwrap_err().code, 2);
 }

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use eraft_env::random::Draws;
 
-pub use page::page;
-pub use state::{Finding, Kept, State, StateError};
+pub use page::{page, write_page};
+pub use state::{Kept, Sighting, State};
 
 use crate::artifact::{Artifact, RunRequest};
 use crate::explain;
@@ -155,7 +155,7 @@ impl News {
     /// Writes the run's artifact and timeline to `out` and records their paths in `state`. A write error is
     /// recorded there too, so the finding is not lost.
     pub fn keep(&self, simulate: Simulate, state: &mut State, out: &Path) -> Result<(), RunError> {
-        let Some(finding) = state.findings.get_mut(self.place) else { return Ok(()) };
+        let first = &mut state.tally.findings_mut().findings[self.place].first;
         // Two findings may have the same scenario, seed and oracle.
         let stem = format!("{:03}-{}", self.place + 1, self.artifact.file_name().trim_end_matches(".json"));
         let (artifact, picture) = (format!("{stem}.json"), format!("{stem}.html"));
@@ -164,12 +164,12 @@ impl News {
             .map_err(|error| error.to_string())
             .and_then(|()| self.artifact.write(&path).map_err(|error| error.to_string()))
         {
-            Ok(()) => finding.line.artifact = Some(path.clone()),
-            Err(why) => finding.line.artifact_error = Some(why),
+            Ok(()) => first.artifact = Some(path.clone()),
+            Err(why) => first.artifact_error = Some(why),
         }
         let drawing = explain::draw(simulate, &self.artifact, &self.request, &path.display().to_string())?;
         if std::fs::write(out.join(&picture), drawing.page).is_ok() {
-            finding.picture = Some(picture);
+            state.sightings[self.place].picture = Some(picture);
         }
         Ok(())
     }

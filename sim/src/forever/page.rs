@@ -1,12 +1,12 @@
 //! The HTML status page of an open-ended campaign, which lists its findings with links to their timelines.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use eraft_checker::internal::html::{self, escape};
 
-use super::state::{Finding, State};
-use super::{duration, state};
-use crate::fuzz::shrink_command;
+use super::duration;
+use super::state::{Sighting, State};
+use crate::fuzz::{Finding, Head, ResultsError, shrink_command};
 use crate::plural::count;
 
 const PAGE: &str = include_str!("assets/page.html");
@@ -18,23 +18,20 @@ const REFRESH_SECONDS: u64 = 30;
 /// The maximum number of characters shown of a violation's message. The timeline has the full text.
 const MESSAGE_MAX: usize = 600;
 
-impl State {
-    /// Writes the page to `out` and returns its path. `again` is the command that resumes the campaign.
-    pub fn write_page(
-        &self,
-        out: &Path,
-        again: &str,
-        is_running: bool,
-    ) -> Result<std::path::PathBuf, state::StateError> {
-        let path = out.join(FILE);
-        state::write_whole(&path, &page(self, again, is_running))?;
-        Ok(path)
+/// Replaces the page in `out` atomically, and returns its path.
+pub fn write_page(out: &Path, page: &str) -> Result<PathBuf, ResultsError> {
+    let path = out.join(FILE);
+    let beside = path.with_extension("new");
+    if let Err(error) = std::fs::write(&beside, page).and_then(|()| std::fs::rename(&beside, &path)) {
+        let _ = std::fs::remove_file(&beside);
+        return Err(ResultsError(format!("{}: {error}", path.display())));
     }
+    Ok(path)
 }
 
-/// Renders the status page.
-pub fn page(state: &State, again: &str, is_running: bool) -> String {
-    let findings = count(state.findings.len() as u64, "finding");
+/// Renders the status page. `again` is the command that resumes the campaign.
+pub fn page(head: &Head, state: &State, again: &str, is_running: bool) -> String {
+    let findings = count(state.sightings.len() as u64, "finding");
     let time = duration(state.seconds);
     html::fill(PAGE, |name| match name {
         "policy" => html::policy(STYLE, ""),
@@ -44,10 +41,12 @@ pub fn page(state: &State, again: &str, is_running: bool) -> String {
         "refresh" => String::new(),
         "version" => env!("CARGO_PKG_VERSION").to_owned(),
         "style" => STYLE.to_owned(),
-        "heading" if state.findings.is_empty() => "No findings".to_owned(),
+        "heading" if state.sightings.is_empty() => "No findings".to_owned(),
         "heading" => findings.clone(),
-        "mood" => if state.findings.is_empty() { "ok" } else { "bad" }.to_owned(),
-        "scenarios" => escape(&state.scenarios().collect::<Vec<_>>().join(", ")),
+        "mood" => if state.sightings.is_empty() { "ok" } else { "bad" }.to_owned(),
+        "scenarios" => {
+            escape(&Vec::from_iter(head.scenarios.iter().map(|(file, _)| file.as_str())).join(", "))
+        }
         "standing" if is_running => format!("running for {time}"),
         "standing" => format!("ended after {time}"),
         "facts" => facts(state),
@@ -80,32 +79,24 @@ fn facts(state: &State) -> String {
 }
 
 fn all_findings(state: &State) -> String {
-    let mut items: String = state.findings.iter().rev().map(finding).collect();
+    let mut items: String = state.sighted().rev().map(finding).collect();
     if items.is_empty() {
         return "<p class=\"soft\">Every run has passed.</p>".to_owned();
     }
     items = format!("<ol>\n{items}</ol>");
-    if state.further > 0 {
-        let further = count(state.further, "run");
-        items += &format!(
-            "<p>{further} failed in further ways that were not saved, because the list is full. Investigate \
-                      the findings above first.</p>"
-        );
-    }
+    items.extend(state.findings().unlisted().map(|text| format!("<p>{text}.</p>")));
     items
 }
 
-fn finding(finding: &Finding) -> String {
-    let Finding { line, picture, times, seen: (first, last), .. } = finding;
-    let (oracle, message) = line
-        .violation
-        .as_ref()
-        .map_or((line.verdict.word(), ""), |found| (found.oracle.as_str(), found.message.as_str()));
+fn finding((finding, sighting): (&Finding, &Sighting)) -> String {
+    let (Finding { first: line, runs: times }, Sighting { picture, seen: (first, last), .. }) =
+        (finding, sighting);
+    let (oracle, message) = (finding.oracle(), line.violation.as_ref().map_or("", |found| &found.message));
     let mut shown: String = message.chars().take(MESSAGE_MAX).collect();
     if shown.len() < message.len() {
         shown.push('…');
     }
-    let seed = escape(&format!("{}, {}", line.scenario, finding.seed_in_words()));
+    let seed = escape(&format!("{}, {}", line.scenario, sighting.seed_in_words()));
     let seed = picture
         .as_ref()
         .map_or(seed.clone(), |file| format!("<a href=\"{}\">{seed}: timeline</a>", escape(file)));

@@ -3,10 +3,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use eraft_sim_pure::scope::Scope;
 
-use super::state::FINDINGS_MAX;
 use super::*;
-use crate::fuzz::Head;
 use crate::fuzz::tests::{self, campaign};
+use crate::fuzz::{FINDINGS_MAX, Head};
 use crate::outcome::{Outcome, Verdict, Violation};
 use crate::runner::RunOptions;
 
@@ -50,22 +49,22 @@ fn a_kind_of_failure_is_new_once_and_a_campaign_goes_on_where_it_was_stopped() {
     let out = tempfile::tempdir().unwrap();
     let campaign = endless(out.path(), 1);
     let head = Head::of(&campaign);
-    let mut state = State::new(head.clone());
+    let mut state = State::default();
     // Seeds 13, 33, 53 … fail alike. The last round is stopped in the middle.
     let news = after(tests::fake, &campaign, &mut state, 50);
     assert_eq!((news.len(), news[0].place, state.next, state.summary().runs), (1, 0, 50, 50));
-    assert_eq!((state.findings[0].times, state.findings[0].line.seed), (2, 13));
+    assert_eq!((state.findings().findings[0].runs, state.findings().findings[0].first.seed), (2, 13));
     news[0].keep(tests::fake, &mut state, out.path()).unwrap();
-    let finding = &state.findings[0];
-    assert_eq!(finding.line.faults["net.loss"], 1);
-    let artifact = Artifact::read(finding.line.artifact.as_ref().unwrap()).unwrap();
-    assert_eq!((artifact.seed, finding.line.commands().len()), (13, 2));
-    assert!(out.path().join(finding.picture.as_ref().unwrap()).exists());
+    let (finding, sighting) = state.sighted().next().unwrap();
+    assert_eq!(finding.first.faults["net.loss"], 1);
+    let artifact = Artifact::read(finding.first.artifact.as_ref().unwrap()).unwrap();
+    assert_eq!((artifact.seed, finding.first.commands().len()), (13, 2));
+    assert!(out.path().join(sighting.picture.as_ref().unwrap()).exists());
 
-    state.write(out.path()).unwrap();
+    state.write(out.path(), &head).unwrap();
     let mut resumed = State::read(out.path(), &head, &[]).unwrap().expect("it is there");
     assert!(after(tests::fake, &campaign, &mut resumed, 20).is_empty(), "it is no news any more");
-    assert_eq!((resumed.findings[0].times, resumed.summary().runs), (3, 70));
+    assert_eq!((resumed.findings().findings[0].runs, resumed.summary().runs), (3, 70));
     let other = Head::of(&Campaign { first_seed: 7, ..campaign });
     assert!(State::read(out.path(), &other, &[]).unwrap_err().0.contains("of another campaign"));
 }
@@ -79,15 +78,15 @@ fn state_of_an_earlier_release_is_read_and_continued_as_a_results_log() {
         serde_json::from_value(serde_json::from_str::<serde_json::Value>(old).unwrap()["head"].take())
             .unwrap();
     let mut state = State::read(out.path(), &head, &[]).unwrap().unwrap();
-    assert_eq!((state.next, state.kept.len(), state.findings[0].times), (97, 8, 97));
+    assert_eq!((state.next, state.kept.len(), state.findings().findings[0].runs), (97, 8, 97));
 
     state.next += 1;
-    state.write(out.path()).unwrap();
+    state.write(out.path(), &head).unwrap();
     let again = State::read(out.path(), &head, &[]).unwrap().unwrap();
-    assert_eq!((again.next, &again.kept, &again.findings), (98, &state.kept, &state.findings));
+    assert_eq!((again.next, &again.kept, again.findings()), (98, &state.kept, state.findings()));
 
-    let log = std::fs::read_to_string(State::path(out.path())).unwrap();
-    std::fs::write(State::path(out.path()), &log[..log.len() - 20]).unwrap();
+    let log = std::fs::read_to_string(out.path().join("results.jsonl")).unwrap();
+    std::fs::write(out.path().join("results.jsonl"), &log[..log.len() - 20]).unwrap();
     assert!(State::read(out.path(), &head, &[]).unwrap_err().0.contains("truncated"));
 }
 
@@ -98,12 +97,14 @@ fn state_whose_hashes_record_the_scope_is_resumed_only_with_that_scope() {
     let source = campaign.sources[0].clone();
     let hash =
         xxhash_rust::xxh3::xxh3_64(format!("{}\n# --skip kv.model\n", source.text).as_bytes()) ^ 0x5AFE;
-    State::new(Head { scenarios: vec![(source.file.clone(), hash)], ..Head::of(&campaign) })
-        .write(out.path())
-        .unwrap();
+    let head = Head { scenarios: vec![(source.file.clone(), hash)], ..Head::of(&campaign) };
+    let header = serde_json::json!({"forever_format": 2, "head": head, "next": 7, "further": 0});
+    let kept = serde_json::json!({"kept": {"scenario": 0, "plan": 1, "seed": 1}});
+    std::fs::write(out.path().join("forever.jsonl"), format!("{header}\n{kept}\n\"end\"\n")).unwrap();
     for (scope, is_same) in [(Scope::ALL, false), (Scope::NO_PREMISES, true)] {
         campaign.sources = vec![source.clone().within(scope.skipping("kv.model").unwrap())];
-        assert_eq!(State::read(out.path(), &Head::of(&campaign), &campaign.sources).is_ok(), is_same);
+        let state = State::read(out.path(), &Head::of(&campaign), &campaign.sources).ok().flatten();
+        assert_eq!(state.map(|it| (it.next, it.kept.len())), is_same.then_some((7, 1)));
     }
 }
 
@@ -112,7 +113,7 @@ fn what_is_found_does_not_depend_on_the_number_of_threads() {
     let out = tempfile::tempdir().unwrap();
     let of = |jobs| {
         let campaign = endless(out.path(), jobs);
-        let mut state = State::new(Head::of(&campaign));
+        let mut state = State::default();
         after(wandering, &campaign, &mut state, 6 * ROUND_RUNS);
         serde_json::to_string(&state).unwrap()
     };
@@ -123,7 +124,7 @@ fn what_is_found_does_not_depend_on_the_number_of_threads() {
 fn seeds_that_were_where_none_had_been_are_kept_and_their_plans_run_with_other_draws() {
     let out = tempfile::tempdir().unwrap();
     let campaign = endless(out.path(), 1);
-    let mut state = State::new(Head::of(&campaign));
+    let mut state = State::default();
     after(wandering, &campaign, &mut state, 100);
     assert_eq!(state.kept.iter().map(|kept| kept.seed).collect::<Vec<_>>(), (0..20).collect::<Vec<_>>());
     let choices: Vec<Choice> = (100..500).filter_map(|place| choose(&campaign, &state, place)).collect();
@@ -151,10 +152,13 @@ fn what_is_kept_is_bounded() {
     }
     let out = tempfile::tempdir().unwrap();
     let campaign = endless(out.path(), 1);
-    let mut state = State::new(Head::of(&campaign));
+    let mut state = State::default();
     let news = after(inventive, &campaign, &mut state, FINDINGS_MAX as u64 + 50);
-    assert_eq!((news.len(), state.findings.len(), state.further), (FINDINGS_MAX, FINDINGS_MAX, 50));
-    assert!(page(&state, "", false).contains("50 runs failed in further ways"));
+    assert_eq!(
+        (news.len(), state.sightings.len(), state.findings().unlisted_runs),
+        (FINDINGS_MAX, FINDINGS_MAX, 50)
+    );
+    assert!(page(&Head::of(&campaign), &state, "", false).contains("50 runs failed in further ways"));
 }
 
 #[test]
@@ -166,12 +170,12 @@ fn the_page_links_seeds_to_their_pictures_and_takes_no_text_for_markup() {
     let out = tempfile::tempdir().unwrap();
     let mut campaign = endless(out.path(), 1);
     campaign.sources[0].file = "a<b>.toml".to_owned();
-    let mut state = State::new(Head::of(&campaign));
-    assert!(page(&state, "", true).contains("No findings"));
+    let mut state = State::default();
+    assert!(page(&Head::of(&campaign), &state, "", true).contains("No findings"));
     for found in after(rude, &campaign, &mut state, 3) {
         found.keep(rude, &mut state, out.path()).unwrap();
     }
-    let page = page(&state, "cargo sim fuzz 'a<b>.toml'", true);
+    let page = page(&Head::of(&campaign), &state, "cargo sim fuzz 'a<b>.toml'", true);
     assert!(page.contains("&lt;script&gt;alert(&#x27;n1&#x27;)") && !page.contains("<script"), "{page}");
     assert!(page.contains("a&lt;b&gt;.toml") && !page.contains("a<b>"), "{page}");
     let links: BTreeSet<&str> =

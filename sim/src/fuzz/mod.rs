@@ -4,6 +4,7 @@
 //! Neither the result of a seed nor the output depends on the number of jobs or on which job runs the seed.
 
 mod build;
+mod findings;
 #[cfg(madsim)]
 pub(crate) mod layers;
 mod line;
@@ -21,10 +22,14 @@ use std::time::{Duration, Instant};
 
 use eraft_env::random::Draws;
 use eraft_sim_pure::scope::Scope;
+use eraft_sim_pure::watchdog;
 use eraft_testbed_core::campaign;
 use serde::{Deserialize, Deserializer, Serialize};
 
 pub(crate) use build::Build;
+#[cfg(test)]
+pub(crate) use findings::FINDINGS_MAX;
+pub use findings::{Finding, Findings};
 pub use line::{Line, replay_command, shrink_command};
 pub use results::{Head, ResultsError, Run, Writer, merge};
 #[cfg_attr(
@@ -135,6 +140,9 @@ pub struct Summary {
     /// The number of runs with each verdict, keyed by [`Verdict::word`].
     #[serde(deserialize_with = "by_word")]
     pub verdicts: BTreeMap<&'static str, u64>,
+    /// The runs that did not pass.
+    #[serde(flatten)]
+    pub findings: Findings,
     /// Simulated time.
     pub sim_seconds: f64,
     /// The campaign's wall-clock time.
@@ -225,9 +233,9 @@ impl Counts {
     }
 }
 
-/// A run that has ended. Given the output directory, it writes its artifact, if it has one, and returns its result. A run after the
+/// A run that has ended. Given the earlier findings and the output directory, it writes its artifact, if it gets one, and returns its result. A run after the
 /// failure that ends a campaign is dropped instead, so the files do not depend on the number of jobs.
-type Finished = Box<dyn FnOnce(&Path) -> Run + Send>;
+type Finished = Box<dyn FnOnce(&Findings, &Path) -> Run + Send>;
 
 /// Runs a campaign and calls `each` with every result, in seed order.
 pub fn fuzz(simulate: Simulate, campaign: &Campaign, each: impl FnMut(&Run)) -> Result<Summary, RunError> {
@@ -246,8 +254,13 @@ fn run_scenario(
 ) -> Result<Finished, RunError> {
     let request = source.request(seed, campaign.mutant.as_deref());
     let (outcome, same_twice) = run(simulate, campaign, &request)?;
-    Ok(Box::new(move |out| {
-        let line = Line::with_artifact(&request, &outcome, out);
+    Ok(Box::new(move |findings, out| {
+        let mut line = Line::new(&request, &outcome);
+        if findings.wants_artifact(&line) {
+            line = Line::with_artifact(&request, &outcome, out);
+        } else if line.is_finding() {
+            line.again = Some(request.command());
+        }
         Run::new(&request, outcome, line, same_twice)
     }))
 }
@@ -262,16 +275,15 @@ fn drive(
     let begun = Instant::now();
     let mut tally = Tally::default();
     campaign.done.iter().for_each(|run| tally.count(run));
-    let is_stopped =
-        || campaign.stop.load(Ordering::SeqCst) || campaign.time.is_some_and(|time| begun.elapsed() >= time);
+    let is_stopped = || campaign.is_over(begun);
     campaign::run(campaign.jobs, campaign.done.len() as u64, is_stopped, work, |finished| {
-        let run = finished(&campaign.out);
+        let run = finished(tally.findings(), &campaign.out);
         tally.count(&run);
         each(&run);
         let is_over = run.line.is_finding() && !campaign.keep_going;
         if is_over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
-    let mut summary = tally.summary_of(head, begun.elapsed());
+    let mut summary = tally.summary_of(head, watchdog::earlier_time() + begun.elapsed());
     let is_through = summary.planned == Some(summary.runs);
     summary.is_interrupted = campaign.stop.load(Ordering::SeqCst) && !is_through;
     Ok(summary)
@@ -298,6 +310,12 @@ pub(crate) fn run(
 }
 
 impl Campaign {
+    /// Whether no further run should start, if this process has `begun` its runs then.
+    pub(crate) fn is_over(&self, begun: Instant) -> bool {
+        let is_late = self.time.is_some_and(|time| watchdog::earlier_time() + begun.elapsed() >= time);
+        (is_late || self.stop.load(Ordering::SeqCst)) && !watchdog::is_report_due()
+    }
+
     /// The oracles that `--no-premises` and `--skip` leave.
     pub(crate) fn scope(&self) -> Scope {
         self.sources.iter().map(|source| source.scenario.scope).fold(Scope::ALL, Scope::and)
@@ -353,6 +371,14 @@ fn value_at(counts: &BTreeMap<u64, u64>, place: u64) -> Option<u64> {
 }
 
 impl Tally {
+    pub(crate) fn findings(&self) -> &Findings {
+        &self.summary.findings
+    }
+
+    pub(crate) fn findings_mut(&mut self) -> &mut Findings {
+        &mut self.summary.findings
+    }
+
     pub(crate) fn count(&mut self, run: &Run) {
         let add = |counts: &mut BTreeMap<String, u64>, id: &str, number: u64| {
             *counts.entry(id.to_owned()).or_default() += number;
@@ -360,6 +386,7 @@ impl Tally {
         let summary = &mut self.summary;
         let line = &run.line;
         summary.runs += 1;
+        summary.findings.add(line);
         *summary.verdicts.entry(line.verdict.word()).or_default() += 1;
         summary.sim_seconds += line.sim_seconds;
         summary.operations += line.operations;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use eraft_sim_pure::scope::Scope;
 use eraft_testbed_core::results::{self, LogError, Reader};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -128,6 +129,9 @@ struct FirstLine {
     /// The campaign's `--no-premises`, `--skip` and `--set`, if they are known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     options: Option<Vec<String>>,
+    /// Whether the campaign has no end, so that one line with its totals replaces those of its runs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_continuous: bool,
 }
 
 /// The result of one run, with the statistics that a campaign aggregates.
@@ -214,9 +218,41 @@ pub fn file_name((part, parts): (u64, u64)) -> String {
 /// Reads a results file, and returns its header, its runs and whether the campaign finished. A last line that
 /// was truncated by a crash is ignored.
 pub fn read(path: &Path) -> Result<(Head, Vec<Run>, bool), ResultsError> {
-    let (head, mut reader) = Reader::open(path)?;
+    let (FirstLine { head, is_continuous, .. }, mut reader) = Reader::open(path)?;
+    if is_continuous {
+        return Err(ResultsError(format!(
+            "{}: these are the totals of a continuous campaign; only `fuzz --forever --resume` reads them",
+            path.display()
+        )));
+    }
     let runs = std::iter::from_fn(|| reader.read().transpose()).collect::<Result<_, _>>()?;
     Ok((head, runs, reader.is_over()))
+}
+
+/// Whether `path` has the results of a continuous campaign.
+pub(crate) fn is_continuous(path: &Path) -> bool {
+    Reader::open::<FirstLine>(path).is_ok_and(|(first, _)| first.is_continuous)
+}
+
+/// Reads the results of a continuous campaign.
+pub(crate) fn read_totals<T: DeserializeOwned>(path: &Path) -> Result<(Head, Build, T), ResultsError> {
+    let (FirstLine { head, build, .. }, mut reader) = Reader::open(path)?;
+    Ok((head, build, reader.read()?.ok_or_else(|| truncated(path))?))
+}
+
+pub(crate) fn truncated(path: &Path) -> ResultsError {
+    ResultsError(format!("{}: the file is truncated; restore it, or choose another --out", path.display()))
+}
+
+/// Replaces the results of a continuous campaign.
+pub(crate) fn write_totals(
+    directory: &Path,
+    head: &Head,
+    totals: &impl Serialize,
+) -> Result<(), ResultsError> {
+    let first = FirstLine { head: head.clone(), build: Build::current(), options: None, is_continuous: true };
+    results::Writer::create(&directory.join(file_name(head.shard)), &first, [totals])?;
+    Ok(())
 }
 
 /// Returns the build that wrote a results file.
@@ -355,7 +391,7 @@ impl Writer {
         options: Option<Vec<String>>,
         runs: &[Run],
     ) -> Result<Self, ResultsError> {
-        let first = FirstLine { head: head.clone(), build: Build::current(), options };
+        let first = FirstLine { head: head.clone(), build: Build::current(), options, is_continuous: false };
         Ok(Self(results::Writer::create(&directory.join(file_name(head.shard)), &first, runs)?))
     }
 

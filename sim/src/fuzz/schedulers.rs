@@ -14,7 +14,7 @@ use eraft_sim_pure::scope::Scope;
 use eraft_testbed_core::campaign::DETERMINISM;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Campaign, Finished, Line, Run};
+use super::{Campaign, Findings, Finished, Line, Run};
 use crate::artifact::finding::Finding;
 use crate::core::Options;
 use crate::outcome::{Verdict, Violation};
@@ -106,8 +106,8 @@ impl Batches {
         let ended_early = (batch.ended_early > 0).then_some((Self::ENDED_EARLY, batch.ended_early));
         let counts = [(Self::SCHEDULES, batch.schedules)].into_iter().chain(ended_early).chain(batch.counts);
         let judged = counts.map(|(name, count)| (name.to_owned(), count)).collect();
-        Ok(Box::new(move |out: &Path| {
-            if let Some(found) = batch.violation {
+        Ok(Box::new(move |findings: &Findings, out: &Path| {
+            if let Some(found) = batch.violation.filter(|_| findings.wants_artifact(&line)) {
                 let counterexample = Counterexample::of_seed(self.scheduler, found.seed, mutants, scope);
                 match Finding::save(counterexample, Some(found.seed), mutant, mutants, out) {
                     Ok((path, _)) => line.artifact = Some(path),

@@ -82,6 +82,31 @@ fn keep_going_sees_every_failure() {
 }
 
 #[test]
+fn campaign_groups_its_failures_and_limits_their_artifacts_across_a_resume() {
+    fn with_rare_bug(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunError> {
+        let violation = match request.seed {
+            15 => Violation::new("raft.quorum", "n1 leads with 1 vote"),
+            seed => Violation::new("raft.vote_once", format!("n1 has voted twice in term {seed}")),
+        };
+        Ok(Outcome { verdict: Verdict::Fail, violation: Some(violation), ..fake(request, options)? })
+    }
+    let out = tempfile::tempdir().unwrap();
+    let mut done = Vec::new();
+    let first = Campaign { keep_going: true, ..campaign(2, 2, out.path()) };
+    fuzz(with_rare_bug, &first, |run| done.push(run.clone())).unwrap();
+    let rest = Campaign { end_seed: Some(20), done, ..first };
+    let summary = fuzz(with_rare_bug, &rest, |run| assert!(run.line.again.is_some())).unwrap();
+    assert_eq!(
+        Vec::from_iter(summary.findings.findings.iter().map(Finding::summary)),
+        [
+            "raft.vote_once in 19 runs, first in fake with seed 0",
+            "raft.quorum in 1 run, first in fake with seed 15"
+        ]
+    );
+    assert_eq!(out.path().read_dir().unwrap().count(), 3 + 1);
+}
+
+#[test]
 fn shards_are_disjoint_and_together_everything() {
     let out = tempfile::tempdir().unwrap();
     let mut all = Vec::new();

@@ -13,7 +13,7 @@ use crate::shards;
 use crate::transactions;
 
 /// A random scheduler over pure code.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Scheduler {
     /// The Raft core.

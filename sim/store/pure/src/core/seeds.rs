@@ -6,11 +6,15 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use eraft_base::mutants::Mutants;
+
 use super::quiet;
 use super::{CoreViolation, Options, VACUITY_SEEDS_MIN, Verdict};
 use crate::cpu::thread_core_seconds;
 use crate::diagnosis::Violation;
+use crate::scheduler::Scheduler;
 use crate::scope::Scope;
+use crate::watchdog::{self, Watch};
 
 /// What one or more runs did.
 pub(crate) trait Tally: Default + Send {
@@ -78,9 +82,16 @@ pub(crate) fn note_step(step: u64) {
     STEP.set(step);
 }
 
-/// Runs one seed; a panic becomes a violation.
-pub(crate) fn caught<T: Tally>(run: impl FnOnce() -> (T, Result<(), Violation>)) -> (T, Option<Violation>) {
+/// Runs one seed; a panic, an endless loop or an abort becomes a violation.
+pub(crate) fn caught<T: Tally>(
+    seed: (Scheduler, u64, Mutants),
+    run: impl FnOnce() -> (T, Result<(), Violation>),
+) -> (T, Option<Violation>) {
     note_step(0);
+    let watch = Watch::begin(|| seed);
+    if let Some(violation) = watch.violation() {
+        return (T::default(), Some(violation));
+    }
     let (total, result) =
         quiet::catch(run).unwrap_or_else(|message| (T::of_steps(STEP.get()), Err(panic_violation(message))));
     (total, result.err())
@@ -124,7 +135,8 @@ pub(crate) fn search<T: Tally>(
     let search = || {
         let (mut total, mut unsure, mut violation) = (Sum::<T>::default(), Vec::new(), None::<CoreViolation>);
         loop {
-            let late = options.time_max.is_some_and(|time_max| started.elapsed() >= time_max);
+            let late = options.time_max.is_some_and(|time_max| started.elapsed() >= time_max)
+                && !watchdog::is_report_due();
             let offset = next.fetch_add(1, Ordering::Relaxed);
             if late || offset >= options.seeds_max || offset > failed.load(Ordering::Relaxed) {
                 return (total, unsure, violation);

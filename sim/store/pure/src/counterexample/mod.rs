@@ -20,6 +20,7 @@ use crate::scheduler::Scheduler;
 use crate::scope::Scope;
 use crate::shards::{steps as shard, store};
 use crate::transactions;
+use crate::watchdog::Watch;
 pub use shrink::Shrunk;
 
 /// The maximum number of steps in a counterexample. The longest runs of the schedulers have about 5,000.
@@ -114,6 +115,9 @@ impl Replay {
 impl Counterexample {
     /// Records a seed of any scheduler.
     pub fn of_seed(scheduler: Scheduler, seed: u64, mutants: Mutants, scope: Scope) -> Self {
+        if Watch::begin(|| (scheduler, seed, mutants)).violation().is_some() {
+            return Self(Plan::Seed { scheduler, seed, scope });
+        }
         match scheduler {
             Scheduler::Raft => Self::of_raft_seed(seed, mutants, scope),
             Scheduler::Shard => Self::of_shard_seed(seed, mutants, scope),
@@ -243,7 +247,14 @@ impl Counterexample {
 
     /// Executes the steps until an oracle fails, and describes the run.
     pub fn replay(&self, mutants: Mutants) -> Replay {
-        self.execute(mutants, Matching::Exact, true)
+        let watch = match &self.0 {
+            Plan::Seed { scheduler, seed, .. } => Watch::begin(|| (*scheduler, *seed, mutants)),
+            steps => Watch::begin(|| (format!("{steps:?}"), mutants)),
+        };
+        let Some(violation) = watch.violation() else { return self.execute(mutants, Matching::Exact, true) };
+        let setup = "the steps are not listed, because one of them does not return".to_owned();
+        let story = Story::new(setup, Vec::new(), vec!["scheduler".to_owned()]);
+        Replay { executed: self.clone(), skipped: Vec::new(), violation: Some(violation), story }
     }
 
     fn execute(&self, mutants: Mutants, matching: Matching, narrates: bool) -> Replay {

@@ -78,7 +78,7 @@ pub fn run_within(options: &Options, scope: Scope) -> ShardsReport {
 }
 
 pub(crate) fn run_seed(seed: u64, options: &Options, scope: Scope) -> (Stats, Option<Violation>) {
-    seeds::caught(|| {
+    seeds::caught((crate::scheduler::Scheduler::Shard, seed, options.mutants), || {
         let mut world = World::new(seed, options.mutants).within(scope);
         let result = world.run().and_then(|()| world.prove_liveness());
         let result = result

@@ -57,9 +57,11 @@ pub(crate) fn run(options: &Options, scope: Scope) -> seeds::Searched<Counts> {
 }
 
 pub(crate) fn run_seed(seed: u64, mutants: Mutants) -> (Counts, Option<Violation>) {
-    seeds::caught(|| match check_seed(seed, mutants) {
-        Ok(counts) => (counts, Ok(())),
-        Err(broken) => (Counts::default(), Err(violation(broken))),
+    seeds::caught((crate::scheduler::Scheduler::Transactions, seed, mutants), || {
+        match check_seed(seed, mutants) {
+            Ok(counts) => (counts, Ok(())),
+            Err(broken) => (Counts::default(), Err(violation(broken))),
+        }
     })
 }
 
