@@ -5,7 +5,7 @@ use crate::plural::{count, count_of};
 use crate::scenario::OF_PARKING;
 use crate::scenario::fault::{Decision, seconds};
 use crate::scenario::places::{self, OPERATORS, SURVIVORS};
-use crate::scenario::{Command, FaultKind, Network, Target, Trigger, buggify_catalogue};
+use crate::scenario::{ActionKind, Command, Network, Target, Trigger, buggify_catalogue};
 use crate::schedule::{FaultEvent, LASTING_LOSS_MAX, Operation, Plan};
 use eraft_base::limits::Limit;
 
@@ -50,7 +50,7 @@ pub(crate) fn of_run(
         .map(|fault| {
             let hit = hits.iter().find(|hit| hit.fault == fault.id);
             let mut sentence = of_fault(fault, hit);
-            if nodes == 1 && fault.kind() == FaultKind::NetPartition {
+            if nodes == 1 && fault.kind() == ActionKind::NetPartition {
                 sentence = sentence.replace("the other nodes and the clients", "the clients");
             }
             (hit.map_or(fault.at_ms, |hit| hit.at_ms), sentence)
@@ -193,8 +193,8 @@ pub fn of_fault(fault: &FaultEvent, hit: Option<&Hit>) -> String {
         }
     };
     let whom = match hit {
-        Some(hit) if fault.kind().is_operation() => hit.parties.join(" and "),
-        None if fault.kind().is_operation() => fault.kind().id().to_owned(),
+        Some(hit) if fault.kind().is_placement_change() => hit.parties.join(" and "),
+        None if fault.kind().is_placement_change() => fault.kind().id().to_owned(),
         _ => whom(&fault.target, hit),
     };
     let mut sentence = format!("{when}, {}", fault.action.describe(&whom, fault.direction));

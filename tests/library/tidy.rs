@@ -117,8 +117,9 @@ const NODE_LAYERS: Layers = &[&["observe"], &["replica"], &["service"], &["proce
 /// counterexamples.
 const PURE_SIM_LAYERS: Layers = &[
     &["digest", "trace", "cpu", "coverage", "exemptions", "allowances"],
-    &["assumptions", "invocation", "spelling", "places", "oracles", "oracle_classes"],
+    &["assumptions", "invocation", "spelling", "places", "oracles"],
     &["statement", "diagnosis", "outcome", "scope"],
+    &["watchdog"],
     &["invariants", "reference"],
     &["core", "shards", "transactions", "model"],
     &["scheduler"],

@@ -5,7 +5,7 @@ pub(crate) mod injection;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eraft_sim::scenario::{FaultKind, Step, Trigger};
+use eraft_sim::scenario::{ActionKind, Step, Trigger};
 use eraft_sim::schedule::{Configuration, FaultEvent, Plan};
 
 use crate::net::How;
@@ -65,7 +65,7 @@ impl Shortfall {
     /// Collects the unsupported parts of `plans`.
     pub fn of(plans: &[Plan], has_shim: bool) -> Self {
         let mut shortfall = Self::default();
-        for kind in FaultKind::ALL {
+        for kind in ActionKind::ALL {
             for fault in plans.iter().flat_map(|plan| &plan.faults).filter(|fault| fault.kind() == kind) {
                 let (list, why) = match of(fault, has_shim) {
                     Delivery::Whole => continue,
@@ -99,14 +99,14 @@ impl Shortfall {
 /// faults that had an effect, by kind.
 pub fn without_effect(
     faults: &[FaultEvent],
-    delivered: &BTreeMap<FaultKind, u64>,
+    delivered: &BTreeMap<ActionKind, u64>,
     has_shim: bool,
 ) -> Vec<String> {
-    let mut planned: BTreeMap<FaultKind, u64> = BTreeMap::new();
+    let mut planned: BTreeMap<ActionKind, u64> = BTreeMap::new();
     for fault in faults.iter().filter(|fault| !matches!(of(fault, has_shim), Delivery::Not(_))) {
         *planned.entry(fault.kind()).or_default() += 1;
     }
-    let had = |kind: FaultKind| delivered.get(&kind).copied().unwrap_or(0);
+    let had = |kind: ActionKind| delivered.get(&kind).copied().unwrap_or(0);
     let silent = planned.into_iter().filter(|(kind, planned)| had(*kind) < *planned);
     silent.map(|(kind, planned)| format!("{kind} ({} of {planned} had an effect)", had(kind))).collect()
 }
@@ -238,7 +238,7 @@ mod tests {
             fault("net.duplicate", "duration_ms = 5"),
         ];
         let faults = Plan::new(&Scenario::parse("s.toml", &text.concat()).unwrap(), 1).faults;
-        let silent = |count| without_effect(&faults, &[(FaultKind::DiskSlow, count)].into(), true);
+        let silent = |count| without_effect(&faults, &[(ActionKind::DiskSlow, count)].into(), true);
         assert_eq!(silent(1), ["disk.slow (1 of 2 had an effect)"]);
         assert_eq!(silent(2), Vec::<String>::new());
     }

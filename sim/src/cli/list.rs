@@ -4,14 +4,13 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use eraft_sim_pure::oracle_classes::{self, Class};
+use eraft_sim_pure::oracles::{Class, ORACLES, Oracle};
 use serde::Serialize;
 
 use super::Failure;
 use super::output::{self, Output};
 use crate::fuzz::{Source, layers};
-use crate::scenario::oracles::ORACLES;
-use crate::scenario::{self, FaultKind};
+use crate::scenario::{self, ActionKind};
 
 /// The maximum depth of subdirectories to search for scenarios.
 const DEPTH_MAX: usize = 4;
@@ -55,6 +54,8 @@ struct Entry {
 #[derive(Debug, Serialize)]
 struct FaultEntry {
     id: &'static str,
+    /// `fault`, `operation` or `workload`.
+    catalogue: &'static str,
     about: &'static str,
     /// The scenario keys that configure the fault, besides `target`.
     parameters: &'static [&'static str],
@@ -65,7 +66,7 @@ struct OracleEntry {
     id: &'static str,
     about: &'static str,
     source: &'static str,
-    class: Option<Class>,
+    class: Class,
 }
 
 #[derive(Debug, Serialize)]
@@ -79,12 +80,20 @@ struct MutantEntry {
 pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failure> {
     let everything = Everything {
         scenarios: scenarios(&arguments.scenarios),
-        faults: FaultKind::ALL
+        faults: ActionKind::ALL
             .iter()
-            .map(|kind| FaultEntry { id: kind.id(), about: kind.about(), parameters: kind.parameters() })
+            .map(|kind| FaultEntry {
+                id: kind.id(),
+                catalogue: kind.catalogue().word(),
+                about: kind.about(),
+                parameters: kind.parameters(),
+            })
             .collect(),
         buggify: scenario::buggify_catalogue().map(|(id, about)| Entry { id, about }).collect(),
-        invariants: oracles(),
+        invariants: ORACLES
+            .iter()
+            .map(|&Oracle { id, about, source, class, .. }| OracleEntry { id, about, source, class })
+            .collect(),
         mutants: eraft_base::mutants::CATALOGUE
             .iter()
             .map(|mutant| MutantEntry {
@@ -105,21 +114,6 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     if errors.is_empty() { Ok(0) } else { Err(Failure::usage(errors.join("\n"))) }
 }
 
-/// The oracles that a scenario can name, and then those that only the schedulers and models have.
-fn oracles() -> Vec<OracleEntry> {
-    let of_clusters = ORACLES.iter().map(|oracle| OracleEntry {
-        id: oracle.id,
-        about: oracle.about,
-        source: oracle.source,
-        class: Class::of(oracle.id),
-    });
-    let others = oracle_classes::all().filter(|(id, _)| ORACLES.iter().all(|oracle| oracle.id != *id));
-    let about = "checked only by the schedulers or the models";
-    let others =
-        others.map(|(id, class)| OracleEntry { id, about, source: "sim/store/pure", class: Some(class) });
-    of_clusters.chain(others).collect()
-}
-
 fn print(out: &mut impl Write, output: Output, everything: &Everything) -> Result<(), Failure> {
     let row = |kind: &str, id: &str, about: &str| vec![kind.to_owned(), id.to_owned(), about.to_owned()];
     let mut rows = Vec::new();
@@ -130,11 +124,11 @@ fn print(out: &mut impl Write, output: Output, everything: &Everything) -> Resul
             [] => String::new(),
             parameters => format!(" ({})", parameters.join(", ")),
         };
-        row("fault", entry.id, &format!("{}{parameters}", entry.about))
+        row(entry.catalogue, entry.id, &format!("{}{parameters}", entry.about))
     }));
     rows.extend(everything.buggify.iter().map(|entry| row("buggify", entry.id, entry.about)));
     rows.extend(everything.invariants.iter().map(|entry| {
-        let class = entry.class.map_or("", Class::word);
+        let class = entry.class.word();
         row("invariant", entry.id, &format!("{} [{class}; {}]", entry.about, entry.source))
     }));
     rows.extend(everything.mutants.iter().map(|entry| row("mutant", entry.id, entry.about)));
@@ -184,14 +178,4 @@ fn collect(directory: &Path, depth: usize, files: &mut Vec<PathBuf>) -> std::io:
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn list_has_every_oracle_that_skip_accepts() {
-        assert_eq!(oracles().len(), oracle_classes::all().count());
-    }
 }

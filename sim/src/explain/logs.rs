@@ -39,7 +39,7 @@ mod capture {
     use crate::explain::calls::is_client;
     use crate::log_lines::{LogLine, LogLines, WORLD};
     use crate::observer::logs::TARGET;
-    use crate::scenario::{FaultKind, places};
+    use crate::scenario::{ActionKind, places};
     use crate::scene::label::{INJECTED_FAULT, OPERATOR_ACTION, REMARK};
 
     /// The scene has the messages, the entries and the requests in more detail than the components that are left out.
@@ -120,7 +120,7 @@ mod capture {
                 return None;
             }
             ("node.start" | "node.end" | "node.stays" | "leader.suspected", _) => return None,
-            _ if call_verb(kind).is_some() || FaultKind::by_id(kind).is_some() => return None,
+            _ if call_verb(kind).is_some() || ActionKind::by_id(kind).is_some() => return None,
             _ if who == WORLD => format!("{kind}: {text}"),
             _ => format!("{who} has the event {kind}: {text}"),
         })

@@ -7,6 +7,7 @@
 
 mod page;
 mod state;
+mod stored;
 
 use std::path::Path;
 use std::time::Duration;

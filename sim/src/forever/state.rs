@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::stored;
 use crate::fuzz::{Build, Finding, Findings, Head, ResultsError, Run, Source, Summary, Tally, results};
-use crate::stored;
 
 /// Seeds that are kept.
 const KEPT_MAX: usize = 2_000;

@@ -28,7 +28,7 @@ use crate::outcome::{Outcome, Verdict};
 use crate::parallel;
 use crate::quantiles::percentile;
 use crate::runner::{self, RunError, RunOptions, Simulate};
-use crate::scenario::FaultKind;
+use crate::scenario::ActionKind;
 use crate::shards;
 
 /// Seeds of one range in the scheduler over the core.
@@ -349,7 +349,7 @@ impl Exam {
         let mut source = Source::read(&path).map_err(ExamError::Scenario)?;
         // Random transaction clients slow the search down, and their own mutants have a scenario that always has them.
         if let Some(random) = &mut source.scenario.random_faults {
-            random.kinds.retain(|fault| fault.profile.kind != FaultKind::ClientTransactions);
+            random.kinds.retain(|fault| fault.profile.kind != ActionKind::ClientTransactions);
         }
         for ingredient in &self.without {
             ingredient.leave_out(&mut source.scenario);

@@ -12,12 +12,12 @@ use eraft_testbed_core::Case;
 use super::Shrinker;
 use crate::runner::RunError;
 use crate::scenario::fault::{Decision, Effect};
-use crate::scenario::{Action, Direction, FaultKind, MessageKind, Target};
+use crate::scenario::{Action, ActionKind, Direction, MessageKind, Target};
 use crate::scene::traffic::{Message, Numbering, Sent};
 use crate::schedule::{FaultEvent, Operation, OperationKind, Plan};
 
 /// The faults that apply a rate to messages.
-const RATES: [FaultKind; 3] = [FaultKind::NetLoss, FaultKind::NetDuplicate, FaultKind::NetReorder];
+const RATES: [ActionKind; 3] = [ActionKind::NetLoss, ActionKind::NetDuplicate, ActionKind::NetReorder];
 /// This many of the last decisions are each tried alone.
 const ALONE_MAX: usize = 12;
 /// A run with more decisions is too expensive to minimize. A later round tries again with a smaller run.

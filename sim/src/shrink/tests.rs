@@ -3,7 +3,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::*;
 use crate::outcome::{Hit, Verdict, Violation};
-use crate::scenario::{CommandKind, FaultKind, Heal, Scenario, Target};
+use crate::scenario::{ActionKind, CommandKind, Heal, Scenario, Target};
 use crate::schedule::{Operation, OperationKind};
 
 const TEXT: &str = "[cluster]\nnodes = 5\n[workload]\nclients = 4\noperations = 300\n[network]\nloss = 0.01\n\
@@ -13,9 +13,9 @@ const TEXT: &str = "[cluster]\nnodes = 5\n[workload]\nclients = 4\noperations = 
 /// client has put `k3`. It is found at the time of the partition.
 pub(crate) fn fake(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunError> {
     let plan = &request.plan;
-    let crash = plan.faults.iter().find(|fault| fault.kind() == FaultKind::NodeCrash);
+    let crash = plan.faults.iter().find(|fault| fault.kind() == ActionKind::NodeCrash);
     let cut = plan.faults.iter().find(|fault| {
-        fault.kind() == FaultKind::NetPartition && crash.is_some_and(|crash| crash.at_ms < fault.at_ms)
+        fault.kind() == ActionKind::NetPartition && crash.is_some_and(|crash| crash.at_ms < fault.at_ms)
     });
     let puts = plan.operations.iter().flatten().any(|o| o.kind == OperationKind::Put && o.key == 3);
     let at_ms = cut.map_or(0, |fault| fault.at_ms);
@@ -188,7 +188,7 @@ fn a_search_that_is_ended_keeps_the_smallest_plan_so_far() {
 fn stuck(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunError> {
     let wait_ms = request.plan.configuration.phases.acknowledge_ms;
     let has = |kind| request.plan.faults.iter().any(|fault| fault.kind() == kind);
-    let is_stuck = has(FaultKind::NodeCrash) || wait_ms < 10_000;
+    let is_stuck = has(ActionKind::NodeCrash) || wait_ms < 10_000;
     SHORT_WAITS.fetch_add(u64::from(wait_ms <= SHORT_WAIT_MS), Ordering::Relaxed);
     Ok(Outcome {
         verdict: if is_stuck { Verdict::Fail } else { Verdict::Pass },
@@ -206,7 +206,7 @@ fn shrink_shortens_the_waits_of_liveness_candidates_but_keeps_no_plan_that_is_on
     let shrunk =
         shrink(stuck, &request, &fingerprint, Effort { jobs: 1, runs_max: RUNS_MAX }, &to_the_end).unwrap();
     let plan = shrunk.request.plan;
-    assert_eq!(plan.faults.iter().map(|fault| fault.kind()).collect::<Vec<_>>(), [FaultKind::NodeCrash]);
+    assert_eq!(plan.faults.iter().map(|fault| fault.kind()).collect::<Vec<_>>(), [ActionKind::NodeCrash]);
     assert_eq!(plan.configuration.phases.acknowledge_ms, request.plan.configuration.phases.acknowledge_ms);
     assert!(SHORT_WAITS.load(Ordering::Relaxed) > 0);
 }

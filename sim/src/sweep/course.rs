@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::outcome::Hit;
 use crate::outcome::{Ending, MeasuredOperation, Measurements};
 use crate::quantiles::percentile;
-use crate::scenario::{FaultKind, Scenario};
+use crate::scenario::{ActionKind, Scenario};
 use crate::schedule::{FaultEvent, Plan};
 
 /// The measured period has at most this many intervals, unless a script makes it longer.
@@ -37,7 +37,7 @@ impl<'a> Fired<'a> {
     /// The faults of `plan` that fired up to `until`.
     pub fn all(plan: &'a Plan, hits: &[Hit], until: Duration) -> Vec<Self> {
         let fault_of = |hit: &Hit| plan.faults.iter().find(|fault| fault.id == hit.fault);
-        let is_restart = |hit: &&Hit| fault_of(hit).is_some_and(|it| it.kind() == FaultKind::NodeRestart);
+        let is_restart = |hit: &&Hit| fault_of(hit).is_some_and(|it| it.kind() == ActionKind::NodeRestart);
         let fired = |hit: &Hit| {
             let fault = fault_of(hit)?;
             let restart_ms = |node| {

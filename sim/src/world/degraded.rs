@@ -31,7 +31,7 @@ impl Run {
         if !degradation.allows_progress() {
             return;
         }
-        let changes = world.plan.faults.iter().filter(|fault| fault.kind().is_operation()).count();
+        let changes = world.plan.faults.iter().filter(|fault| fault.kind().is_placement_change()).count();
         let bound = degradation.migration_bound(u32::try_from(changes).unwrap_or(u32::MAX));
         let steward = world.spawn(self.operators.clone().keep_joined());
         self.clients.check_progress(old_client, degradation, self.migrations(bound)).await;

@@ -15,7 +15,7 @@ use eraft_env::timers::drift::TRUE_RATE_PPM;
 use super::injection::{self, Condition, Counter, Fired, Injection};
 use crate::outcome::Hit;
 use crate::scenario::fault::Decision;
-use crate::scenario::{FaultKind, places};
+use crate::scenario::{ActionKind, places};
 use crate::schedule::FaultEvent;
 use crate::timing::Spread;
 use crate::world::Run;
@@ -50,7 +50,7 @@ impl Run {
                 madsim::time::sleep(Duration::from_millis(fault.delay_after_ms)).await;
             }
         }
-        if fault.kind().is_operation() {
+        if fault.kind().is_placement_change() {
             return self.operators.operate_as_planned(&fault).await;
         }
         if let Some(decision) = Decision::of(&fault.action) {
@@ -167,7 +167,7 @@ impl Run {
         let quiet = self.world.quiet_link();
         let active = self.active.lock();
         let mut pairs = self.world.pairs(&self.world.everybody());
-        if self.world.plans(FaultKind::NetDegraded) {
+        if self.world.plans(ActionKind::NetDegraded) {
             for node in self.world.node_parties() {
                 pairs.extend(PROBING_CLIENTS.into_iter().flat_map(|client| [(client, node), (node, client)]));
             }

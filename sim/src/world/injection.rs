@@ -13,7 +13,7 @@ use eraft_env::timers::Clock;
 use crate::disk::{DiskCounters, Failure};
 use crate::net::{LinkConfig, NetCounters, Partition};
 use crate::scenario::places::{self, Place};
-use crate::scenario::{Action, Direction, FaultKind, RotStore, Stores};
+use crate::scenario::{Action, ActionKind, Direction, RotStore, Stores};
 use crate::schedule::FaultEvent;
 use crate::timing::Spread;
 use crate::world::Run;
@@ -283,7 +283,7 @@ impl Fired {
     /// Whether this fault on links affects the one from `from` to `to`. The direction of a fault on named links refers to its first target.
     pub(super) fn affects(&self, from: Party, to: Party) -> bool {
         let (hits_sender, hits_receiver) = (self.hit.contains(&from), self.hit.contains(&to));
-        if !matches!(self.fault.kind(), FaultKind::NetCutLink | FaultKind::NetBadLink) {
+        if !matches!(self.fault.kind(), ActionKind::NetCutLink | ActionKind::NetBadLink) {
             return self.fault.direction.bends(hits_sender, hits_receiver);
         }
         let is_first = |party| self.hit.first() == Some(&party);
@@ -409,7 +409,7 @@ impl Run {
     /// Tells the oracles of API clients that groups may be full. A leader learns of free space from its followers, which faults can delay.
     fn excuse_full_groups(&self) {
         let world = self.world.clone();
-        if world.plans(FaultKind::ClientApi) {
+        if world.plans(ActionKind::ClientApi) {
             world.watcher.set_low_on_space(true);
             self.world.spawn(async move {
                 world.phases.reached(Phase::Final).await;
@@ -446,12 +446,12 @@ impl Run {
         if leader == to {
             // A scenario that places the leader has what it asked for.
             if !fault.is_random() {
-                self.world.count(FaultKind::OpsTransfer, true);
+                self.world.count(ActionKind::OpsTransfer, true);
             }
             return;
         }
         let transferred = self.world.transfer(leader, to).await;
-        self.world.count(FaultKind::OpsTransfer, transferred == Some(Ok(to)));
+        self.world.count(ActionKind::OpsTransfer, transferred == Some(Ok(to)));
     }
 
     /// Resolves `stores` on each target, in the form of [`Fired::stores`].

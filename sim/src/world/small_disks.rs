@@ -19,7 +19,7 @@ use madsim::time::sleep;
 use super::Run;
 use crate::invariants::shards::DataKey;
 use crate::observer::DiskLevels;
-use crate::scenario::FaultKind;
+use crate::scenario::ActionKind;
 use crate::scenario::oracles::RESOURCE_SPACE;
 use crate::scenario::places::Place;
 
@@ -323,16 +323,16 @@ fn report(world: &World, kind: &'static str, message: Statement) {
 }
 
 /// Whether a fault leaves all nodes with their data and their settings once it has ended.
-fn is_transient(kind: FaultKind) -> bool {
-    use FaultKind as K;
+fn is_transient(kind: ActionKind) -> bool {
+    use ActionKind as K;
     let is_of_disks = [K::DiskSmall, K::DiskSlow, K::DiskStall, K::DiskTorn].contains(&kind);
     let is_of_group = ["net.", "node.", "clock."].iter().any(|group| kind.id().starts_with(group));
-    is_of_disks || is_of_group || kind.is_operation() || kind == K::OpsTransfer
+    is_of_disks || is_of_group || kind.is_placement_change() || kind == K::OpsTransfer
 }
 
 /// Whether no fault has affected a node or a link so far.
 fn is_undisturbed(world: &World) -> bool {
-    !world.has_hit(|kind| kind != FaultKind::DiskSmall && !kind.is_operation())
+    !world.has_hit(|kind| kind != ActionKind::DiskSmall && !kind.is_placement_change())
 }
 
 fn store_number(store: &str) -> Option<u64> {

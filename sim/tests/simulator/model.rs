@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use eraft_base::mutants::{CATALOGUE, Layer, MutantId, Mutants};
-use eraft_sim::model::commit::Flaw;
 use eraft_sim::model::{Brake, Options, Report, run, specs};
 use eraft_sim::outcome::Verdict;
 use eraft_sim_pure::counterexample::Counterexample;
@@ -130,33 +129,4 @@ fn a_term_has_one_leader_whatever_members_each_node_goes_by() {
     let options = Options { only: Vec::new(), jobs: 1, time_max: None, bounds: Vec::new(), mutants };
     let violation = (model.run)(&options, Brake::default()).violation.expect("two nodes lead one term");
     assert_eq!(violation.oracle, "raft.election_safety");
-}
-
-#[test]
-fn commit_protocol_passes_its_models() {
-    let report =
-        examine(Mutants::default(), &["commit.reads", "commit.backup", "commit.shared", "commit.retry"], &[]);
-    assert_eq!((report.verdict, report.models.len()), (Verdict::Pass, 4), "{report:?}");
-}
-
-#[test]
-fn commit_protocol_fails_without_any_one_of_its_rules() {
-    let mutants = Mutants::default();
-    let options = Options { only: Vec::new(), jobs: 1, time_max: None, bounds: Vec::new(), mutants };
-    for (flaw, model, oracle) in [
-        (Flaw::RollbackNotRecorded, "commit.reads", "txn.atomic"),
-        (Flaw::CommitForgottenEarly, "commit.reads", "txn.atomic"),
-        (Flaw::PrepareWithoutSession, "commit.reads", "txn.atomic"),
-        (Flaw::DecideWithoutSession, "commit.reads", "txn.answer"),
-        (Flaw::MissingRecordUndecided, "commit.reads", "txn.locks_end"),
-        (Flaw::ReadsIgnoreLocks, "commit.reads", "txn.reads"),
-        (Flaw::WritersIgnoreReadLocks, "commit.shared", "txn.serializable"),
-        (Flaw::RetriesShareLocks, "commit.retry", "txn.serializable"),
-        (Flaw::BackupIgnoresLocks, "commit.backup", "txn.backup"),
-        (Flaw::BackupIgnoresPrepares, "commit.backup", "txn.backup"),
-    ] {
-        let model = specs::with_flaw(model, flaw).expect("a model of that name");
-        let violation = (model.run)(&options, Brake::default()).violation;
-        assert_eq!(violation.as_ref().map(|it| it.oracle.as_str()), Some(oracle), "{flaw:?}: {violation:?}");
-    }
 }

@@ -10,7 +10,7 @@ use eraft_base::mutants::MutantId;
 use eraft_sim::artifact::shell_word;
 use eraft_sim::fuzz::Source;
 use eraft_sim::outcome::{Verdict, Violation};
-use eraft_sim::scenario::{FaultKind, Scenario, Setting, Step};
+use eraft_sim::scenario::{ActionKind, Scenario, Setting, Step};
 use eraft_sim::schedule::{Configuration, Plan};
 use serde::{Deserialize, Serialize};
 
@@ -160,11 +160,11 @@ impl Summary {
 
 /// Leaves only the faults whose kind one of `patterns` names; without patterns all.
 fn keep_only(plan: &mut Plan, patterns: &[String]) -> Result<(), Failure> {
-    let matches = |pattern: &str, kind: FaultKind| match pattern.strip_suffix('*') {
+    let matches = |pattern: &str, kind: ActionKind| match pattern.strip_suffix('*') {
         Some(prefix) => kind.id().starts_with(prefix),
         None => kind.id() == pattern,
     };
-    let is_known = |pattern: &&String| FaultKind::ALL.iter().any(|kind| matches(pattern, *kind));
+    let is_known = |pattern: &&String| ActionKind::ALL.iter().any(|kind| matches(pattern, *kind));
     if let Some(unknown) = patterns.iter().find(|pattern| !is_known(pattern)) {
         let message = format!("--only {unknown}: unknown fault; `cargo sim list` shows all faults");
         return Err(Failure::usage(message));

@@ -3,7 +3,7 @@
 
 use eraft_base::types::NodeId;
 use eraft_env::random::Draw;
-use eraft_sim::scenario::FaultKind;
+use eraft_sim::scenario::ActionKind;
 use eraft_sim::scenario::places::Place;
 
 use super::World;
@@ -63,7 +63,7 @@ impl World {
         self.note(&format!("an operator commands: {}", words.join(" ")));
         words.extend(["--cluster".to_owned(), members]);
         let said = self.eraft(words).await?;
-        self.count(FaultKind::OpsMembers, said.is_ok());
+        self.count(ActionKind::OpsMembers, said.is_ok());
         if let Some(left) = leaving.and_then(|(_, node)| node).filter(|_| said.is_ok()) {
             self.cluster.leave(left);
         }

@@ -21,7 +21,7 @@ use std::time::Duration;
 use eraft_client::history::Recorder;
 use eraft_env::random::Draws;
 use eraft_sim::outcome::{Hit, Violation};
-use eraft_sim::scenario::FaultKind;
+use eraft_sim::scenario::ActionKind;
 use eraft_sim::schedule::Plan;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -91,7 +91,7 @@ pub struct World {
     looked: tokio::sync::Mutex<triggers::Looked>,
     /// Held while an operator changes the members of a group.
     changing: tokio::sync::Mutex<()>,
-    delivered: Mutex<BTreeMap<FaultKind, u64>>,
+    delivered: Mutex<BTreeMap<ActionKind, u64>>,
     hits: Mutex<Vec<Hit>>,
     violation: watch::Sender<Option<Violation>>,
 }
@@ -104,7 +104,7 @@ pub struct Remains {
     /// The number of operations that were acknowledged.
     pub acknowledged: u64,
     /// The number of faults that had an effect, by kind.
-    pub delivered: BTreeMap<FaultKind, u64>,
+    pub delivered: BTreeMap<ActionKind, u64>,
     /// The faults that fired, in order.
     pub hits: Vec<Hit>,
     /// A violation found during the run, before the history is checked.
@@ -278,7 +278,7 @@ impl World {
         });
     }
 
-    fn count(&self, kind: FaultKind, is_delivered: bool) {
+    fn count(&self, kind: ActionKind, is_delivered: bool) {
         *self.delivered.lock().entry(kind).or_default() += u64::from(is_delivered);
     }
 }

@@ -10,7 +10,7 @@ use eraft_env::random::Draw;
 use eraft_machine::ctrler::SHARDS_DEFAULT;
 use eraft_sim::outcome::{Hit, Violation};
 use eraft_sim::scenario::places::{self, Place};
-use eraft_sim::scenario::{Command, CommandKind, FaultKind};
+use eraft_sim::scenario::{ActionKind, Command, CommandKind};
 use eraft_sim::schedule::{FaultEvent, Placed};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
@@ -202,7 +202,7 @@ impl World {
         let cluster = self.cluster.layout().list(node.place);
         let words = ["member", "transfer", "--to", &node.number.to_string(), "--cluster", &cluster];
         let said = self.eraft(words.map(str::to_owned).into()).await?;
-        self.count(FaultKind::OpsTransfer, said.is_ok());
+        self.count(ActionKind::OpsTransfer, said.is_ok());
         Ok(())
     }
 

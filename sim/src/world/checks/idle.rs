@@ -24,7 +24,7 @@ use super::disk_usage::obsolete_files;
 use crate::invariants::shards::DataKey;
 use crate::net::HeldStream;
 use crate::observer::{NodeView, applies_to};
-use crate::scenario::FaultKind;
+use crate::scenario::ActionKind;
 use crate::scenario::oracles::RESOURCE_IDLE;
 use crate::scenario::places::{self, Place};
 use eraft_sim_cluster::world::End;
@@ -293,7 +293,7 @@ impl Checks<'_> {
         }
         // Each process of a client has two sessions per shard, and abandons one only if an operation fails.
         let crashes =
-            self.world.plan.faults.iter().filter(|fault| fault.kind() == FaultKind::ClientCrash).count()
+            self.world.plan.faults.iter().filter(|fault| fault.kind() == ActionKind::ClientCrash).count()
                 as u64;
         let failures = self
             .world
@@ -303,7 +303,7 @@ impl Checks<'_> {
         let sessions_max = 2 * owned * (configuration.workload.clients + crashes) + failures;
         // Each shard has a session table and an ownership record, and a group stores its config and that config's number.
         // A forced recovery raises the versions of its group's shards, each of which then keeps a record of that wherever it moves.
-        let per_shard = if self.world.plans(FaultKind::OpsRecover) { 3 } else { 2 };
+        let per_shard = if self.world.plans(ActionKind::OpsRecover) { 3 } else { 2 };
         vec![
             ("open sessions", sessions, sessions_max),
             ("internal records in its state", others, per_shard * owned + 2),

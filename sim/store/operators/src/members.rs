@@ -16,7 +16,7 @@ use eraft_proto::admin::Status;
 use eraft_sim_pure::statement;
 
 use super::Operators;
-use crate::scenario::FaultKind;
+use crate::scenario::ActionKind;
 use crate::scenario::places::{self, Place};
 use crate::schedule::FaultEvent;
 
@@ -73,7 +73,7 @@ impl Operators {
         let add = Some(places::address(spare).to_string());
         let added = self.world.ask_for_members(leader, Change { add, ..Change::default() }).await;
         let Some(Ok(Some(node))) = added else { return };
-        self.world.count(FaultKind::OpsMembers, true);
+        self.world.count(ActionKind::OpsMembers, true);
         if self.world.has_begun(node) {
             return; // another operator takes care of this member
         }
@@ -114,7 +114,7 @@ impl Operators {
     async fn begin_change(&self, leader: NodeId, change: Change) -> bool {
         let stopped_before = self.world.stopped_nodes();
         let is_begun = matches!(self.world.ask_for_members(leader, change.clone()).await, Some(Ok(_)));
-        self.world.count(FaultKind::OpsMembers, is_begun);
+        self.world.count(ActionKind::OpsMembers, is_begun);
         if is_begun {
             let stopped = &stopped_before & &self.world.stopped_nodes();
             self.check_quorum(leader, &change, stopped.into_iter().map(|(id, _)| id).collect()).await;
@@ -158,7 +158,7 @@ impl Operators {
         let voters = status.members.iter().filter(|member| member.role == "voter");
         let voters: Vec<NodeId> = voters.map(|member| NodeId(member.id)).collect();
         // A group does not contact a removed member. If that node lists only itself, an empty disk makes it bootstrap a new cluster.
-        let must_stay = |id| self.world.plans(FaultKind::DiskReplaced) && self.world.is_sole_founder(id);
+        let must_stay = |id| self.world.plans(ActionKind::DiskReplaced) && self.world.is_sole_founder(id);
         draw.pick(&voters).copied().filter(|id| voters.len() > self.world.voters_min() && !must_stay(*id))
     }
 }

@@ -19,7 +19,7 @@ use madsim::runtime::NodeHandle;
 use super::Operators;
 use super::commands::{Answer, Operator};
 use crate::scenario::places::Place;
-use crate::scenario::{CommandKind, FaultKind, places};
+use crate::scenario::{ActionKind, CommandKind, places};
 use crate::schedule::{FaultEvent, Placed};
 use crate::world::AGAIN;
 
@@ -91,7 +91,7 @@ impl Operators {
         let deadline = world.time.elapsed() + within;
         // A group of an earlier release needs all of its members to finish the upgrade.
         let may_be_old = world.points.forced().contains_key(Point::BootstrapWithoutId.id());
-        while world.plans(FaultKind::OpsMembers)
+        while world.plans(ActionKind::OpsMembers)
             && !Exemption::EarlierRelease.applies(may_be_old)
             && let Some(config) = world.watcher.latest_config()
         {

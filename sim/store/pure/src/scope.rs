@@ -4,18 +4,17 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::oracle_classes::{self, Class};
-use crate::oracles::RAFT_PREMISES;
+use crate::oracles::{Class, ORACLES, Oracle, RAFT_PREMISES};
 use crate::spelling::suggestion;
 
-const _: () = assert!(oracle_classes::COUNT <= u128::BITS as usize, "a scope has one bit for each oracle");
+const _: () = assert!(ORACLES.len() <= u128::BITS as usize, "a scope has one bit for each oracle");
 
 /// The oracles that a run checks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(into = "Stored", try_from = "Stored")]
 pub struct Scope {
     omits_premises: bool,
-    /// One bit for each skipped oracle, in the order of [`oracle_classes::all`].
+    /// One bit for each skipped oracle, in the order of [`bits`].
     skipped: u128,
 }
 
@@ -68,7 +67,8 @@ impl Scope {
         if self.is_all() {
             return true;
         }
-        let is_omitted_premise = self.omits_premises && Class::of(oracle) == Some(Class::Premise);
+        let is_omitted_premise =
+            self.omits_premises && Oracle::named(oracle).is_some_and(|it| it.class == Class::Premise);
         !is_omitted_premise && !self.skipped().contains(&oracle)
     }
 
@@ -112,8 +112,11 @@ impl fmt::Display for Scope {
     }
 }
 
+/// Lists the oracles by their class, as the flags of a scope do.
 fn bits() -> impl Iterator<Item = (&'static str, u128)> {
-    oracle_classes::all().enumerate().map(|(position, (id, _))| (id, 1 << position))
+    let of_class = |class| ORACLES.iter().filter(move |oracle| oracle.class == class);
+    let oracles = [Class::Safety, Class::Liveness, Class::Premise].into_iter().flat_map(of_class);
+    oracles.enumerate().map(|(position, oracle)| (oracle.id, 1 << position))
 }
 
 /// A scope in an artifact. It has names instead of bits, which change when an oracle is added.
@@ -158,8 +161,8 @@ mod tests {
 
     #[test]
     fn no_premises_leaves_exactly_safety_and_liveness() {
-        for (id, class) in oracle_classes::all() {
-            assert_eq!(Scope::NO_PREMISES.includes(id), class != Class::Premise, "{id}");
+        for Oracle { id, class, .. } in ORACLES {
+            assert_eq!(Scope::NO_PREMISES.includes(id), *class != Class::Premise, "{id}");
         }
     }
 

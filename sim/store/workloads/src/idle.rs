@@ -20,7 +20,7 @@ use madsim::time::sleep;
 use super::Clients;
 use crate::net::LinkConfig;
 use crate::observer::wording;
-use crate::scenario::{FaultKind, places};
+use crate::scenario::{ActionKind, places};
 use crate::schedule::FaultEvent;
 use crate::world::{Phase, World};
 
@@ -81,7 +81,7 @@ async fn read_after_idling(world: &Arc<World>, number: u64, mut draw: Draw) {
             world.net.set_link(Party::Client(number), node, Some(link));
         }
     }
-    world.count(FaultKind::ClientIdle, true);
+    world.count(ActionKind::ClientIdle, true);
     let client_name = places::client_name(number);
     let situation = if is_slow { "over a slow link" } else { "after being idle" };
     world.watcher.note(&client_name, "client.call", &format!("get {name} {situation}"));

@@ -5,13 +5,13 @@ use eraft_sim_pure::assumptions::Quorums;
 use eraft_sim_pure::exemptions::Exemption;
 
 use super::{End, Phase, World};
-use crate::scenario::FaultKind;
+use crate::scenario::ActionKind;
 use crate::scenario::places::Place;
 
 impl World {
     /// The number of voters that a change of members must leave, so that a group keeps its majority when a member loses data.
     pub fn voters_min(&self) -> usize {
-        use FaultKind::{DiskBitrot, DiskReadError, DiskReplaced};
+        use ActionKind::{DiskBitrot, DiskReadError, DiskReplaced};
         if [DiskBitrot, DiskReadError, DiskReplaced].into_iter().any(|kind| self.plans(kind)) { 3 } else { 2 }
     }
 
@@ -48,7 +48,7 @@ impl World {
     /// Delays the start of an empty node that lists only itself, for as long as a fault could make its group unreachable. The
     /// node would be indistinguishable from a new one.
     pub(super) async fn await_group_of_founder(&self) {
-        use FaultKind::{DiskReplaced, OpsMembers, OpsTransfer};
+        use ActionKind::{DiskReplaced, OpsMembers, OpsTransfer};
         if self
             .plan
             .faults

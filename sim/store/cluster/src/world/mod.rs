@@ -45,7 +45,7 @@ use crate::observer::{NodeView, Watcher};
 use crate::outcome::Hit;
 use crate::scenario::oracles::RESOURCE_RETRIES;
 use crate::scenario::places::{self, Place};
-use crate::scenario::{FaultKind, Model};
+use crate::scenario::{ActionKind, Model};
 use crate::scene::{Stage, label};
 use crate::schedule::{FaultEvent, Leak, Plan};
 use crate::trace::Recorder;
@@ -103,7 +103,7 @@ pub struct World {
     nodes: Mutex<BTreeMap<NodeId, NodeState>>,
     /// Nodes that have rotten data, or had their disks replaced.
     pub rotten: Mutex<BTreeSet<NodeId>>,
-    pub delivered: Mutex<BTreeMap<FaultKind, u64>>,
+    pub delivered: Mutex<BTreeMap<ActionKind, u64>>,
     pub hits: Mutex<Vec<Hit>>,
     exits: mpsc::UnboundedSender<Exit>,
     pub balancer: OnceLock<NodeHandle>,
@@ -183,7 +183,7 @@ impl World {
     }
 
     /// Counts a fault of this kind if it had an effect.
-    pub fn count(&self, kind: FaultKind, is_delivered: bool) {
+    pub fn count(&self, kind: ActionKind, is_delivered: bool) {
         *self.delivered.lock().entry(kind).or_default() += u64::from(is_delivered);
     }
 
@@ -221,12 +221,12 @@ impl World {
     }
 
     /// Whether the plan has a fault of this kind.
-    pub fn plans(&self, kind: FaultKind) -> bool {
+    pub fn plans(&self, kind: ActionKind) -> bool {
         self.plan.faults.iter().any(|fault| fault.kind() == kind)
     }
 
     /// Whether a fault of a `wanted` kind has started.
-    pub fn has_hit(&self, wanted: impl Fn(FaultKind) -> bool) -> bool {
+    pub fn has_hit(&self, wanted: impl Fn(ActionKind) -> bool) -> bool {
         let hits = self.hits.lock();
         self.plan
             .faults

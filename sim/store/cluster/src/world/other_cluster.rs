@@ -15,7 +15,7 @@ use madsim::time::sleep;
 
 use super::mistakes::Mistake;
 use super::{End, World};
-use crate::scenario::FaultKind;
+use crate::scenario::ActionKind;
 use crate::scenario::places::{self, Place};
 use crate::schedule::FaultEvent;
 
@@ -47,7 +47,7 @@ impl World {
         // The foreign group gives its next member this ID.
         let next = NodeId(id.0 + 1);
         // A node with an empty disk would rightly join the group that adds it.
-        let may_be_empty = [FaultKind::DiskReplaced, FaultKind::OpsReplace, FaultKind::OpsNoMount];
+        let may_be_empty = [ActionKind::DiskReplaced, ActionKind::OpsReplace, ActionKind::OpsNoMount];
         let recovers = recovers
             || may_be_empty.into_iter().any(|kind| self.plans(kind))
             || !self.nodes_of(Place::of(id)).contains(&next);

@@ -21,7 +21,7 @@ use prost::Message;
 use super::outsiders::Outsider;
 use super::{End, World};
 use crate::outcome::Hit;
-use crate::scenario::FaultKind;
+use crate::scenario::ActionKind;
 use crate::scenario::oracles::{FENCING_FOREIGN, FENCING_SUPERSEDED};
 use crate::scenario::places::{self, Place};
 use crate::scene::label::OPERATOR_ACTION;
@@ -239,7 +239,7 @@ impl World {
         });
         self.watcher.recovered(survivor);
         self.watcher.note("world", "recovered", &places::name(survivor));
-        self.count(FaultKind::OpsRecover, true);
+        self.count(ActionKind::OpsRecover, true);
         old.iter().for_each(|id| self.retire(*id));
         self.start(survivor);
 

@@ -31,7 +31,7 @@ use madsim::time::{Instant, sleep, sleep_until};
 use parking_lot::Mutex;
 
 use super::{Admin, Order, ensure, while_operator};
-use crate::scenario::FaultKind::{OpsAutoscale, OpsDataLost, OpsJoin, OpsLeave, OpsRecover, OpsRollback};
+use crate::scenario::ActionKind::{OpsAutoscale, OpsDataLost, OpsJoin, OpsLeave, OpsRecover, OpsRollback};
 use crate::scenario::oracles::ADMIN_AUTOSCALE;
 use crate::scenario::places::{self, Place};
 use crate::world::End;

@@ -24,7 +24,7 @@ use madsim::time::sleep;
 
 use super::journal::Pairs;
 use super::{Admin, ensure, while_operator};
-use crate::scenario::FaultKind;
+use crate::scenario::ActionKind;
 use crate::scenario::oracles::ADMIN_COPIES;
 
 const PREFIX: &str = "b/";
@@ -89,7 +89,7 @@ impl Admin {
             }
         }
         // A restore repeats the puts of API clients, so api.write must expect one more execution of each.
-        if self.world.plans(FaultKind::ClientApi) {
+        if self.world.plans(ActionKind::ClientApi) {
             for (key, item) in &saved {
                 let put = Operation::Put(Put { key: key.clone(), value: item.value.clone() });
                 self.world.watcher.calls(|calls| calls.begin_write(&put));

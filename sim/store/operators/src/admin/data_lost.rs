@@ -19,7 +19,7 @@ use eraft_sim_pure::statement;
 use super::Admin;
 use super::OPERATOR;
 use crate::invariants::shards::is_deleting;
-use crate::scenario::FaultKind::{ClientGateway, ClientTransactions, OpsBackup, OpsOldDisk};
+use crate::scenario::ActionKind::{ClientGateway, ClientTransactions, OpsBackup, OpsOldDisk};
 use crate::scenario::oracles::ADMIN_DATA_LOST;
 use crate::scenario::places::{self, Place};
 use crate::scene::label::OPERATOR_ACTION;

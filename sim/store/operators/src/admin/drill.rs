@@ -15,7 +15,7 @@ use eraft_sim_pure::statement;
 use super::Admin;
 use super::{ensure, while_operator};
 use crate::observer::NodeView;
-use crate::scenario::FaultKind;
+use crate::scenario::ActionKind;
 use crate::scenario::oracles::{
     ADMIN_BACKUP, ADMIN_CATCH_UP, ADMIN_COMPARE, ADMIN_DRAIN, ADMIN_LOAD, ADMIN_SETTINGS, ADMIN_SHUTDOWN,
     ADMIN_STATUS,
@@ -28,15 +28,15 @@ const CATCH_UP_WITHIN: Duration = Duration::from_secs(15);
 const CATCH_UP_TIMEOUTS: u32 = 20;
 
 /// The faults that have a drill, and its oracle, in the order in which the drills run.
-const DRILLS: [(FaultKind, &str); 8] = [
-    (FaultKind::OpsOldDisk, ADMIN_CATCH_UP),
-    (FaultKind::OpsReplace, ADMIN_CATCH_UP),
-    (FaultKind::OpsBackup, ADMIN_BACKUP),
-    (FaultKind::OpsInspect, ADMIN_STATUS),
-    (FaultKind::OpsSettings, ADMIN_SETTINGS),
-    (FaultKind::OpsCompare, ADMIN_COMPARE),
-    (FaultKind::OpsDrain, ADMIN_DRAIN),
-    (FaultKind::OpsShutdown, ADMIN_SHUTDOWN),
+const DRILLS: [(ActionKind, &str); 8] = [
+    (ActionKind::OpsOldDisk, ADMIN_CATCH_UP),
+    (ActionKind::OpsReplace, ADMIN_CATCH_UP),
+    (ActionKind::OpsBackup, ADMIN_BACKUP),
+    (ActionKind::OpsInspect, ADMIN_STATUS),
+    (ActionKind::OpsSettings, ADMIN_SETTINGS),
+    (ActionKind::OpsCompare, ADMIN_COMPARE),
+    (ActionKind::OpsDrain, ADMIN_DRAIN),
+    (ActionKind::OpsShutdown, ADMIN_SHUTDOWN),
 ];
 
 /// A group in which every member has applied the leader's whole log.
@@ -83,7 +83,7 @@ impl Admin {
         for id in self.world.node_ids() {
             self.end_drain(id);
         }
-        if self.world.plans(FaultKind::OpsAutoscale) {
+        if self.world.plans(ActionKind::OpsAutoscale) {
             self.autoscale_drill(healthy).await;
         }
         for (kind, oracle) in DRILLS {
@@ -91,8 +91,8 @@ impl Admin {
                 continue;
             }
             let chosen = match kind {
-                FaultKind::OpsBackup => self.can_back_up().then(Vec::new).into_iter().collect(),
-                FaultKind::OpsOldDisk | FaultKind::OpsReplace => groups.clone(),
+                ActionKind::OpsBackup => self.can_back_up().then(Vec::new).into_iter().collect(),
+                ActionKind::OpsOldDisk | ActionKind::OpsReplace => groups.clone(),
                 _ => self
                     .world
                     .draws
@@ -114,29 +114,29 @@ impl Admin {
                 self.world.verify(oracle, failure.map(after_faults));
             }
         }
-        if self.world.plans(FaultKind::OpsAutoscale) && self.world.watcher.checks(ADMIN_LOAD) {
+        if self.world.plans(ActionKind::OpsAutoscale) && self.world.watcher.checks(ADMIN_LOAD) {
             self.load_drill().await;
         }
     }
 
-    async fn drill(self: &Arc<Self>, kind: FaultKind, members: &[NodeId]) -> Result<(), Statement> {
-        if kind == FaultKind::OpsBackup {
+    async fn drill(self: &Arc<Self>, kind: ActionKind, members: &[NodeId]) -> Result<(), Statement> {
+        if kind == ActionKind::OpsBackup {
             return self.backup_drill().await;
         }
         // A leader notices that a member has lost entries only when it sends a new one.
-        if self.world.plans(FaultKind::OpsOldDisk)
-            && matches!(kind, FaultKind::OpsOldDisk | FaultKind::OpsReplace)
+        if self.world.plans(ActionKind::OpsOldDisk)
+            && matches!(kind, ActionKind::OpsOldDisk | ActionKind::OpsReplace)
         {
             self.request_comparison(members[0]).await;
         }
         let group = self.settle_group(members).await?;
         match kind {
-            FaultKind::OpsReplace => self.replace_drill(&group).await?,
-            FaultKind::OpsInspect => self.status_drill(&group).await?,
-            FaultKind::OpsSettings => self.settings_drill(&group).await?,
-            FaultKind::OpsCompare => self.compare_drill(&group).await?,
-            FaultKind::OpsDrain => self.drain_drill(&group).await?,
-            FaultKind::OpsShutdown => self.shutdown_drill(&group).await?,
+            ActionKind::OpsReplace => self.replace_drill(&group).await?,
+            ActionKind::OpsInspect => self.status_drill(&group).await?,
+            ActionKind::OpsSettings => self.settings_drill(&group).await?,
+            ActionKind::OpsCompare => self.compare_drill(&group).await?,
+            ActionKind::OpsDrain => self.drain_drill(&group).await?,
+            ActionKind::OpsShutdown => self.shutdown_drill(&group).await?,
             _ => return Ok(()),
         }
         self.settle_group(members).await.map(drop)

@@ -14,7 +14,7 @@ use futures_util::future::{join, join_all};
 use madsim::time::{sleep, timeout};
 
 use super::{Admin, ensure, while_operator};
-use crate::scenario::FaultKind::{ClientApi, ClientGateway, ClientTransactions};
+use crate::scenario::ActionKind::{ClientApi, ClientGateway, ClientTransactions};
 use crate::scenario::oracles::ADMIN_LOAD;
 use crate::scenario::places::{self, Place};
 

@@ -49,7 +49,7 @@ use parking_lot::Mutex;
 use tonic::transport::Channel;
 
 use crate::observer::wording;
-use crate::scenario::FaultKind;
+use crate::scenario::ActionKind;
 use crate::scenario::places::{self, Place};
 use crate::schedule::FaultEvent;
 use crate::world::{Phase, World};
@@ -129,19 +129,19 @@ impl Admin {
             let order = Order { node, draw: self.world.draws.draw(&fault.id, 1, node.0), duration };
             let (world, kind) = (self.world.clone(), fault.kind());
             let operation: BoxFuture<bool> = match kind {
-                FaultKind::OpsAutoscale => Box::pin(self.clone().restart_a_scaler(order)),
-                FaultKind::OpsBackup => Box::pin(self.clone().back_up(order)),
-                FaultKind::OpsBadStart => Box::pin(self.clone().start_on_bad_copy(order)),
-                FaultKind::OpsCompare => Box::pin(self.clone().compare_replicas(order)),
-                FaultKind::OpsDirectories => Box::pin(self.clone().handle_directories(order)),
-                FaultKind::OpsDrain => Box::pin(self.clone().drain_for_a_while(order)),
-                FaultKind::OpsInspect => Box::pin(self.clone().inspect_cluster(order)),
-                FaultKind::OpsOldDisk => Box::pin(self.clone().restore_old_disk(order)),
-                FaultKind::OpsReplace => Box::pin(self.clone().replace_member_disk(order)),
-                FaultKind::OpsRestoreGroup => Box::pin(self.clone().restore_groups(order)),
-                FaultKind::OpsSettings => Box::pin(self.clone().change_settings(order)),
-                FaultKind::OpsShutdown => Box::pin(self.clone().shut_down_for_a_while(order)),
-                FaultKind::OpsStall => Box::pin(self.clone().stall_for_a_while(order)),
+                ActionKind::OpsAutoscale => Box::pin(self.clone().restart_a_scaler(order)),
+                ActionKind::OpsBackup => Box::pin(self.clone().back_up(order)),
+                ActionKind::OpsBadStart => Box::pin(self.clone().start_on_bad_copy(order)),
+                ActionKind::OpsCompare => Box::pin(self.clone().compare_replicas(order)),
+                ActionKind::OpsDirectories => Box::pin(self.clone().handle_directories(order)),
+                ActionKind::OpsDrain => Box::pin(self.clone().drain_for_a_while(order)),
+                ActionKind::OpsInspect => Box::pin(self.clone().inspect_cluster(order)),
+                ActionKind::OpsOldDisk => Box::pin(self.clone().restore_old_disk(order)),
+                ActionKind::OpsReplace => Box::pin(self.clone().replace_member_disk(order)),
+                ActionKind::OpsRestoreGroup => Box::pin(self.clone().restore_groups(order)),
+                ActionKind::OpsSettings => Box::pin(self.clone().change_settings(order)),
+                ActionKind::OpsShutdown => Box::pin(self.clone().shut_down_for_a_while(order)),
+                ActionKind::OpsStall => Box::pin(self.clone().stall_for_a_while(order)),
                 other => unreachable!("{other} is not run by the operator"),
             };
             let task = self.as_operator(Box::pin(async move {

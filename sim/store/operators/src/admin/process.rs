@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 
 use super::Admin;
 use super::settings;
-use crate::scenario::FaultKind;
+use crate::scenario::ActionKind;
 use crate::world::Reached;
 use crate::world::Supervisor;
 
@@ -87,7 +87,7 @@ impl<M: StateMachine> AnyReplica for Handle<M> {
 
 impl Supervisor for Admin {
     fn start_process(self: Arc<Self>, id: NodeId, options: &mut Options) -> (Asked, BoxFuture<()>) {
-        if self.world.plans(FaultKind::OpsCompare) {
+        if self.world.plans(ActionKind::OpsCompare) {
             let interval = self.world.draws.draw("compare every", 0, 0).pick(&COMPARE_EVERY_MS).copied();
             options.compare_every_ms = interval.unwrap_or_default();
         }

@@ -30,7 +30,7 @@ use super::Admin;
 use super::journal::{Pairs, Stored};
 use super::{OPERATOR, ensure, while_operator};
 use crate::observer::transactions::Applied;
-use crate::scenario::FaultKind;
+use crate::scenario::ActionKind;
 use crate::scenario::oracles::VERSION_RISES;
 
 /// The name of the new cluster.
@@ -43,7 +43,7 @@ const INTERRUPTED_WITHIN_US: u64 = 20_000;
 impl Admin {
     /// Returns the keys of a cluster into which the backup at `path` has been restored.
     pub(super) async fn restored(&self, path: &Path, draw: &mut Draw) -> Result<Pairs, Statement> {
-        let has_versions = self.world.plans(FaultKind::ClientTransactions);
+        let has_versions = self.world.plans(ActionKind::ClientTransactions);
         let highest = has_versions.then(|| self.world.watcher.applied(Applied::highest_version));
         self.restored_above(highest, path, draw).await
     }

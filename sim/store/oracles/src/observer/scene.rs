@@ -3,7 +3,7 @@
 use eraft_sim_pure::timeline::events;
 pub use eraft_sim_pure::timeline::events::event;
 
-use crate::scenario::{FaultKind, places};
+use crate::scenario::{ActionKind, places};
 use crate::scene::Scene;
 use crate::scene::label::OPERATOR_ACTION;
 
@@ -33,7 +33,7 @@ pub fn note(scene: &mut Scene, at: u64, lane: &str, kind: &str, text: &str) {
                 scene.happened(at, lanes[0], OPERATOR_ACTION, &format!("{fault} starts"), 0, (0, 0));
             }
             scene.begin(at, &lanes, fault, name, &format!("{fault}: {}", lanes.join(", ")));
-            if FaultKind::by_id(fault).is_some_and(|kind| !kind.stays_active()) {
+            if ActionKind::by_id(fault).is_some_and(|kind| !kind.stays_active()) {
                 scene.finish(at, name, "");
             }
         }

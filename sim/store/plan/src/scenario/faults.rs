@@ -2,7 +2,7 @@
 
 use eraft_base::types::NodeId;
 
-use super::fault::{FaultKind, Hits, Profile, Trigger};
+use super::fault::{ActionKind, Hits, Profile, Trigger};
 use super::hint::nearest_or_all;
 use super::parameters::{AT_MS, DURATION_MS, FaultParameter, MEAN_INTERVAL_MS, read_words};
 use super::reader::{ScenarioError, Section};
@@ -53,7 +53,7 @@ pub(super) struct Known<'a> {
 
 impl Known<'_> {
     /// Returns an error unless some runs can have faults of this kind.
-    fn check_possible(&self, kind: FaultKind) -> Result<(), String> {
+    fn check_possible(&self, kind: ActionKind) -> Result<(), String> {
         let with_spares = Cluster { spares: self.spares_max, ..self.cluster.clone() };
         kind.check_cluster(self.cluster).or_else(|_| kind.check_cluster(&with_spares))
     }
@@ -72,7 +72,7 @@ pub(super) fn read_timed(
     known: &Known<'_>,
     phases: &PhasesSettings,
 ) -> Result<Vec<TimedFault>, ScenarioError> {
-    let keys = [TIMED_KEYS, &FaultKind::all_parameters()].concat();
+    let keys = [TIMED_KEYS, &ActionKind::all_parameters()].concat();
     root.sections("faults", &keys)?.iter().map(|section| read_one_timed(section, known, phases)).collect()
 }
 
@@ -81,7 +81,7 @@ fn read_one_timed(
     known: &Known<'_>,
     phases: &PhasesSettings,
 ) -> Result<TimedFault, ScenarioError> {
-    let kinds = FaultKind::ALL.map(|kind| (kind.id(), kind));
+    let kinds = ActionKind::ALL.map(|kind| (kind.id(), kind));
     let Some(kind) = section.word("action", &kinds)? else {
         return Err(
             section.error("action", "missing: expected a fault id; `cargo sim list` shows all faults")
@@ -136,7 +136,7 @@ fn timed_target(
     }
     let is_one_node = matches!(&target, Target::Nodes(nodes) if nodes.len() < 2)
         || matches!(target, Target::Leader | Target::Follower | Target::Random | Target::There);
-    if matches!(kind, FaultKind::NetCutLink | FaultKind::NetBadLink) && is_one_node {
+    if matches!(kind, ActionKind::NetCutLink | ActionKind::NetBadLink) && is_one_node {
         return Err(section.error("target", format!("{kind} needs both ends of a link, such as \"n1+n2\"")));
     }
     check_target(section, &target, known)?;
@@ -200,30 +200,30 @@ pub(super) fn read_random(
     if !root.has("random_faults") {
         return Ok(None);
     }
-    let ids = FaultKind::ALL.map(FaultKind::id);
+    let ids = ActionKind::ALL.map(ActionKind::id);
     let section = root.section("random_faults", &[RANDOM_KEYS, &ids].concat())?;
     let patterns = section.texts("kinds")?.unwrap_or(vec!["*"]);
     let kinds = matching_kinds(&section, &patterns, known)?;
     let interval = MEAN_INTERVAL_MS.read(&section)?;
     let duration = DURATION_MS.read(&section)?;
-    for kind in FaultKind::ALL {
+    for kind in ActionKind::ALL {
         if section.has(kind.id()) && !kinds.contains(&kind) {
             return Err(section.error(kind.id(), "is not among `kinds`"));
         }
     }
-    let read = |kind: FaultKind| read_one_random(&section, kind, &interval, &duration, known);
+    let read = |kind: ActionKind| read_one_random(&section, kind, &interval, &duration, known);
     let kinds = kinds.into_iter().map(read).collect::<Result<_, _>>()?;
     Ok(Some(RandomFaults { subset: section.flag("subset")?.unwrap_or(false), kinds }))
 }
 
 fn read_one_random(
     random: &Section<'_>,
-    kind: FaultKind,
+    kind: ActionKind,
     interval: &Setting<u64>,
     duration: &Setting<u64>,
     known: &Known<'_>,
 ) -> Result<RandomFault, ScenarioError> {
-    let section = random.section(kind.id(), &[KIND_KEYS, &FaultKind::all_parameters()].concat())?;
+    let section = random.section(kind.id(), &[KIND_KEYS, &ActionKind::all_parameters()].concat())?;
     let mut profile = Profile::read(&section, kind, true)?;
     if kind.has_duration() {
         profile.duration_ms.get_or_insert_with(|| duration.clone());
@@ -250,13 +250,13 @@ fn matching_kinds(
     section: &Section<'_>,
     patterns: &[&str],
     known: &Known<'_>,
-) -> Result<Vec<FaultKind>, ScenarioError> {
+) -> Result<Vec<ActionKind>, ScenarioError> {
     for pattern in patterns {
-        if !FaultKind::ALL.iter().any(|kind| matches(pattern, *kind)) {
-            let hint = nearest_or_all(pattern, &FaultKind::ALL.map(FaultKind::id));
+        if !ActionKind::ALL.iter().any(|kind| matches(pattern, *kind)) {
+            let hint = nearest_or_all(pattern, &ActionKind::ALL.map(ActionKind::id));
             return Err(section.error("kinds", format!("unknown fault `{pattern}`{hint}")));
         }
-        let named = FaultKind::ALL.into_iter().filter(|kind| matches(pattern, *kind));
+        let named = ActionKind::ALL.into_iter().filter(|kind| matches(pattern, *kind));
         let results: Vec<_> = named.map(|kind| known.check_possible(kind)).collect();
         if results.iter().all(Result::is_err)
             && let Some(Err(why)) = results.into_iter().next()
@@ -264,12 +264,12 @@ fn matching_kinds(
             return Err(section.error("kinds", why));
         }
     }
-    let named = |kind: &FaultKind| patterns.iter().any(|pattern| matches(pattern, *kind));
-    let possible = |kind: &FaultKind| known.check_possible(*kind).is_ok();
-    Ok(FaultKind::ALL.into_iter().filter(possible).filter(named).collect())
+    let named = |kind: &ActionKind| patterns.iter().any(|pattern| matches(pattern, *kind));
+    let possible = |kind: &ActionKind| known.check_possible(*kind).is_ok();
+    Ok(ActionKind::ALL.into_iter().filter(possible).filter(named).collect())
 }
 
-fn matches(pattern: &str, kind: FaultKind) -> bool {
+fn matches(pattern: &str, kind: ActionKind) -> bool {
     match pattern.strip_suffix('*') {
         Some(prefix) => kind.id().starts_with(prefix) && !kind.is_opt_in(),
         None => kind.id() == pattern,

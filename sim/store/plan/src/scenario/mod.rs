@@ -24,7 +24,7 @@ mod nodes;
 mod operator;
 pub mod oracles;
 mod overrides;
-mod parameters;
+pub(crate) mod parameters;
 pub mod places;
 mod reader;
 mod schema;
@@ -41,7 +41,9 @@ pub use buggify::OF_PARKING;
 pub use buggify::catalogue as buggify_catalogue;
 pub use call::Call;
 pub use fault::MessageKind;
-pub use fault::{Action, Direction, FaultKind, Numbers, Profile, RotStore, Shape, Stores, Trigger};
+pub use fault::{
+    Action, ActionKind, Catalogue, Direction, Impact, Profile, RotStore, Shape, Stores, Trigger,
+};
 pub use faults::{RandomFault, RandomFaults, TimedFault};
 #[cfg_attr(
     not(madsim),
@@ -392,7 +394,7 @@ impl Scenario {
         let faults = faults::read_timed(&root, &known, &phases)?;
         let random_faults = faults::read_random(&root, &known)?;
         let random = random_faults.iter().flat_map(|random| &random.kinds).map(|fault| fault.profile.kind);
-        let kinds: Vec<FaultKind> = faults.iter().map(|fault| fault.profile.kind).chain(random).collect();
+        let kinds: Vec<ActionKind> = faults.iter().map(|fault| fault.profile.kind).chain(random).collect();
         let model = Model::read(&root, Some((&cluster.largest(), workload.clients.high())))?;
         if let Some(max) =
             model.election_timeout_max_ms.filter(|max| *max < cluster.election_timeout_ms.high())
@@ -516,7 +518,7 @@ fn read_checks(
     section: &Section<'_>,
     cluster: &Cluster,
     has_steps: bool,
-    faults: &[FaultKind],
+    faults: &[ActionKind],
 ) -> Result<Vec<String>, ScenarioError> {
     let named = |key: &str| -> Result<Option<Vec<&str>>, ScenarioError> {
         let names = section.texts(key)?;
@@ -527,11 +529,7 @@ fn read_checks(
         }
         Ok(names)
     };
-    let mut wanted = named("oracles")?.unwrap_or_else(|| {
-        let of_faults =
-            oracles::ids().filter(|id| faults.iter().any(|kind| kind.oracles(cluster).contains(id)));
-        oracles::of(cluster).filter(|id| has_steps || *id != oracles::SCRIPT).chain(of_faults).collect()
-    });
+    let mut wanted = named("oracles")?.unwrap_or_else(|| oracles::of(cluster, has_steps, faults));
     for name in named("also")?.unwrap_or_default() {
         if !wanted.contains(&name) {
             wanted.push(name);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use eraft_base::mutants::Extension;
 use eraft_base::types::NodeId;
 use eraft_env::link::Party;
+use eraft_sim_pure::oracles::{Assumption, Oracle};
 
 use super::hint::nearest_or_all;
 use super::nodes::{self, NodeSettings};
@@ -125,22 +126,19 @@ impl Model {
 
     /// Whether the assumptions of `oracle` hold under this model.
     pub(super) fn permits(&self, oracle: &str) -> bool {
-        let lacks = |extension| self.disabled.contains(&extension);
-        let has_other_elections =
-            !self.disabled.is_empty() || self.election_timeout_max_ms.is_some() || !self.nodes.is_empty();
-        let has_late_resets = self.reset > Some(Duration::from_millis(DEATH_NOTICE_MS_MAX));
-        match oracle {
-            "raft.pre_vote" => !lacks(Extension::PreVote) && !lacks(Extension::LeaderStickiness),
-            "raft.check_quorum" => !lacks(Extension::CheckQuorum),
-            "raft.premises" => self.disabled.is_empty(),
-            "availability.handover" if self.has_blocking_migration => false,
-            _ if oracle.starts_with("availability.") && has_late_resets => false,
-            // Their bounds count on a limited number of operations in flight.
-            _ if oracle.starts_with("availability.") && self.arrivals_per_second.is_some() => false,
-            // Their bounds count on the usual range of timeouts, and on leaders that only a failure deposes.
-            _ if oracle.starts_with("availability.") || oracle == "resource.idle" => !has_other_elections,
-            _ => true,
-        }
+        let has = |extension| !self.disabled.contains(&extension);
+        let holds = |assumption: &Assumption| match assumption {
+            Assumption::PreVote => has(Extension::PreVote),
+            Assumption::CheckQuorum => has(Extension::CheckQuorum),
+            Assumption::LeaderStickiness => has(Extension::LeaderStickiness),
+            Assumption::LiveMigration => !self.has_blocking_migration,
+            Assumption::UsualElections => {
+                self.disabled.is_empty() && self.election_timeout_max_ms.is_none() && self.nodes.is_empty()
+            }
+            Assumption::PromptResets => self.reset <= Some(Duration::from_millis(DEATH_NOTICE_MS_MAX)),
+            Assumption::ClosedLoop => self.arrivals_per_second.is_none(),
+        };
+        Oracle::named(oracle).is_none_or(|oracle| oracle.assumes.iter().all(holds))
     }
 }
 

@@ -1,34 +1,23 @@
-//! The oracles: the properties that a run is checked against, and the clusters to which each applies.
+//! Selects the oracles of a scenario.
 
 #[doc(inline)]
 pub use eraft_sim_pure::oracles::*;
 
-use super::Cluster;
+use super::{ActionKind, Cluster};
 
-/// The oracles that apply to a cluster by default. Config oracles need controllers, key oracles need a group that
-/// stores keys, and the membership oracle needs spare nodes.
-pub fn of(cluster: &Cluster) -> impl Iterator<Item = &'static str> {
-    let (has_configs, has_keys) = (cluster.ctrlers > 0, cluster.ctrlers == 0 || cluster.groups > 0);
-    ids().filter(move |id| match *id {
-        "kv.linearizable" | "kv.durability" => has_keys,
-        id if API_ORACLES.contains(&id) || TRANSACTION_ORACLES.contains(&id) => false,
-        ADJACENT_MAJORITIES => cluster.spares > 0,
-        RESOURCE_IDLE | TXN_FAIRNESS | WATCH_LAST_WRITE => false,
-        RAFT_PREMISES | SHARD_PREMISES | DRIVER_PREMISES | BOUNDARY_PREMISES => false,
-        AVAILABILITY_FAILOVER | RESOURCE_RETRIES => false,
-        AVAILABILITY_HANDOVER => has_configs && has_keys,
-        AVAILABILITY_PROGRESS => false,
-        id if id.starts_with("fencing.") || id.starts_with("gateway.") => false,
-        id if id.starts_with("admin.") => false,
-        id if id.starts_with("ctrler.") => has_configs,
-        id if id.starts_with("shard.") => has_configs && has_keys,
-        _ => true,
-    })
-}
-
-/// Whether an oracle applies only under some settings and faults, so that a run or a campaign need not exercise it.
-pub(crate) fn is_conditional(id: &str) -> bool {
-    id != RESOURCE_IDLE && (id.starts_with("availability.") || id.starts_with("resource."))
+/// The oracles that check a scenario by default. Those that its `actions` bring come last.
+pub fn of(cluster: &Cluster, has_steps: bool, actions: &[ActionKind]) -> Vec<&'static str> {
+    let applies = |oracle: &&Oracle| match oracle.applies {
+        Applies::Always => true,
+        Applies::WithKeys => cluster.ctrlers == 0 || cluster.groups > 0,
+        Applies::WithControllers => cluster.ctrlers > 0,
+        Applies::WithShards => cluster.groups > 0,
+        Applies::WithSpares => cluster.spares > 0,
+        Applies::WithSteps => has_steps,
+        Applies::WithAction | Applies::IfNamed | Applies::NoCluster => false,
+    };
+    let is_brought = |oracle: &&Oracle| actions.iter().any(|kind| kind.oracles(cluster).contains(&oracle.id));
+    ORACLES.iter().filter(applies).chain(ORACLES.iter().filter(is_brought)).map(|oracle| oracle.id).collect()
 }
 
 #[cfg(test)]
@@ -226,7 +215,21 @@ mod tests {
         use crate::invariants::{Suite, configs, shards};
         let (configs, shards) = (configs::Configs::default().judged(), shards::Shards::default().judged());
         for (id, _) in Suite::default().judged().chain(configs).chain(shards) {
-            assert!(ids().any(|known| known == id), "{id} is missing in ORACLES (oracles.rs)");
+            assert!(ids().any(|known| known == id), "{id} is missing in oracles/catalogue.rs");
+        }
+    }
+
+    #[test]
+    fn actions_bring_exactly_the_oracles_that_apply_with_them() {
+        let clusters = [Cluster::default(), Cluster { ctrlers: 1, groups: 1, ..Cluster::default() }];
+        for oracle in ORACLES {
+            let brings = |kind: &ActionKind| clusters.iter().any(|it| kind.oracles(it).contains(&oracle.id));
+            assert_eq!(
+                ActionKind::ALL.iter().any(brings),
+                oracle.applies == Applies::WithAction,
+                "{}",
+                oracle.id
+            );
         }
     }
 
@@ -250,7 +253,7 @@ mod tests {
                 {
                     named.extend(oracles.iter().copied());
                     for name in workloads {
-                        let is_fault = crate::scenario::FaultKind::by_id(name).is_some();
+                        let is_fault = crate::scenario::ActionKind::by_id(name).is_some();
                         assert!(
                             is_fault || is_scenario(*name) || is_drill(name),
                             "there is no fault, scenario or drill {name}"

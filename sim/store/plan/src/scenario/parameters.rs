@@ -3,6 +3,9 @@
 
 use std::ops::RangeInclusive;
 
+use eraft_env::random::Draws;
+
+use super::fault::{Direction, MessageKind, RotStore, Shape, Stores};
 use super::hint::nearest_or_all;
 use super::reader::{ScenarioError, Section};
 use super::setting::{Number, Setting};
@@ -29,9 +32,6 @@ pub(super) struct Choice<T: 'static> {
     pub(super) default: Option<T>,
 }
 
-/// A [`Choice`] that is sampled as the position of its name, so that an integer field of `Numbers` can carry it.
-pub(super) struct Indexed<T: 'static>(pub(super) Choice<T>);
-
 /// A boolean key. The default is false in `[[faults]]` and random in `[random_faults]`.
 pub(super) struct Flag {
     pub(super) key: &'static str,
@@ -39,18 +39,73 @@ pub(super) struct Flag {
     pub(super) about: &'static str,
 }
 
-/// The definition of a fault parameter whose sampled value is a `T`.
-pub(super) trait FaultParameter<T> {
+/// The random choices of one action of a plan. Each has an ordinal, and does not depend on the others.
+#[derive(Clone, Copy)]
+pub struct Sampler<'a> {
+    pub(crate) draws: &'a Draws,
+    pub(crate) site: &'a str,
+    pub(crate) number: u64,
+}
+
+impl Sampler<'_> {
+    pub(crate) fn number<T: Number>(self, setting: &Setting<T>, ordinal: u64) -> T {
+        setting.draw(self.draws, self.site, self.number, ordinal)
+    }
+
+    pub(crate) fn pick<T: Clone>(self, choices: &[T], ordinal: u64) -> T {
+        let mut draw = self.draws.draw(self.site, self.number, ordinal);
+        draw.pick(choices).expect("a scenario's choices are never empty").clone()
+    }
+}
+
+/// The ordinal of the random choice of the parameter `key`.
+pub(super) fn ordinal_of(key: &str) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(key.as_bytes())
+}
+
+/// The type of a parameter.
+pub trait Sampled: Sized {
     /// The set of values that a plan samples from.
     type Values;
 
+    fn sample(values: &Self::Values, sampler: Sampler<'_>, ordinal: u64) -> Self;
+}
+
+impl<T: Number> Sampled for T {
+    type Values = Setting<T>;
+
+    fn sample(values: &Setting<T>, sampler: Sampler<'_>, ordinal: u64) -> T {
+        sampler.number(values, ordinal)
+    }
+}
+
+macro_rules! listed {
+    ($($type:ty),*) => { $(
+        impl Sampled for $type {
+            type Values = Vec<Self>;
+
+            fn sample(values: &Vec<Self>, sampler: Sampler<'_>, ordinal: u64) -> Self {
+                sampler.pick(values, ordinal)
+            }
+        }
+    )* };
+}
+
+listed!(bool, Direction, MessageKind, RotStore, Shape, Stores);
+
+/// The definition of a fault parameter whose sampled value is a `T`.
+pub(super) trait FaultParameter<T: Sampled> {
     fn key(&self) -> &'static str;
 
     /// Reads the key from `section`. Returns `None` if it is absent.
-    fn values(&self, section: &Section<'_>) -> Result<Option<Self::Values>, ScenarioError>;
+    fn values(&self, section: &Section<'_>) -> Result<Option<T::Values>, ScenarioError>;
 
     /// Returns the default in `[random_faults]` if `is_random` is set, and otherwise the default in `[[faults]]`.
-    fn default_values(&self, is_random: bool) -> Self::Values;
+    fn default_values(&self, is_random: bool) -> T::Values;
+
+    fn values_or_default(&self, section: &Section<'_>, is_random: bool) -> Result<T::Values, ScenarioError> {
+        Ok(self.values(section)?.unwrap_or_else(|| self.default_values(is_random)))
+    }
 }
 
 impl<T: Number> Parameter<T> {
@@ -61,8 +116,6 @@ impl<T: Number> Parameter<T> {
 }
 
 impl<T: Number> FaultParameter<T> for Parameter<T> {
-    type Values = Setting<T>;
-
     fn key(&self) -> &'static str {
         self.key
     }
@@ -76,9 +129,7 @@ impl<T: Number> FaultParameter<T> for Parameter<T> {
     }
 }
 
-impl<T: Copy> FaultParameter<T> for Choice<T> {
-    type Values = Vec<T>;
-
+impl<T: Copy + Sampled<Values = Vec<T>>> FaultParameter<T> for Choice<T> {
     fn key(&self) -> &'static str {
         self.key
     }
@@ -95,32 +146,7 @@ impl<T: Copy> FaultParameter<T> for Choice<T> {
     }
 }
 
-impl<T: Copy + PartialEq> Indexed<T> {
-    fn positions(&self, values: Vec<T>) -> Setting<u64> {
-        let position = |value: T| self.0.words.iter().position(|(_, known)| *known == value);
-        Setting::Choices(values.into_iter().filter_map(position).map(|at| at as u64).collect())
-    }
-}
-
-impl<T: Copy + PartialEq> FaultParameter<T> for Indexed<T> {
-    type Values = Setting<u64>;
-
-    fn key(&self) -> &'static str {
-        self.0.key
-    }
-
-    fn values(&self, section: &Section<'_>) -> Result<Option<Setting<u64>>, ScenarioError> {
-        Ok(self.0.values(section)?.map(|values| self.positions(values)))
-    }
-
-    fn default_values(&self, is_random: bool) -> Setting<u64> {
-        self.positions(self.0.default_values(is_random))
-    }
-}
-
 impl FaultParameter<bool> for Flag {
-    type Values = Vec<bool>;
-
     fn key(&self) -> &'static str {
         self.key
     }

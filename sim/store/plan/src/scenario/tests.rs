@@ -8,7 +8,7 @@ fn error(text: &str) -> String {
 fn an_empty_file_is_a_scenario_of_defaults() {
     let scenario = Scenario::parse("scenarios/small.toml", "").unwrap();
     assert_eq!((scenario.name.as_str(), scenario.cluster.nodes), ("small", Setting::Fixed(3)));
-    assert_eq!(scenario.checks.len(), oracles::of(&Cluster::default()).count() - 1, "all but that of steps");
+    assert_eq!(scenario.checks.len(), oracles::of(&Cluster::default(), false, &[]).len());
 }
 
 #[test]
@@ -25,7 +25,10 @@ fn a_scenario_with_steps_heals_everything_and_is_judged_by_them() {
     let text = "steps = [{ do = \"repeat\", times = 2, steps = [{ do = \"put\", key = \"k\", value = \"v\" }] }]\n\
                 [workload]\nclients = 0\n";
     let scenario = Scenario::parse("s.toml", text).unwrap();
-    assert_eq!((scenario.heal, scenario.checks.len()), (Heal::All, oracles::of(&Cluster::default()).count()));
+    assert_eq!(
+        (scenario.heal, scenario.checks.len()),
+        (Heal::All, oracles::of(&Cluster::default(), true, &[]).len())
+    );
     let plan = crate::schedule::Plan::new(&scenario, 1);
     assert_eq!(plan.must_judge(), ["kv.linearizable", "sim.script"]);
     let json = serde_json::to_string(&plan).unwrap();
@@ -354,7 +357,7 @@ fn kinds_may_be_named_by_group_and_tuned_one_by_one() {
                 [random_faults.\"net.loss\"]\nrate = [0.5, 0.6]\nmean_interval_ms = 9\n";
     let random = Scenario::parse("s.toml", text).unwrap().random_faults.unwrap();
     assert_eq!(random.kinds.len(), 9);
-    assert_eq!(random.kinds[0].profile.rate, Setting::Range(0.5, 0.6));
+    assert_eq!(random.kinds[0].profile.ranges, fault::Ranges::NetLoss { rate: Setting::Range(0.5, 0.6) });
     assert_eq!(random.kinds[0].mean_interval_ms, Setting::Fixed(9));
     assert_eq!(random.kinds[1].mean_interval_ms, Setting::Fixed(5));
 }

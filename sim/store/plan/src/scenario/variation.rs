@@ -12,7 +12,7 @@ use toml::{Table, Value};
 
 use super::buggify::OF_PARKING;
 use super::oracles::RESOURCE_IDLE;
-use super::{Cluster, FaultKind, Heal, Override, RandomFault, Scenario};
+use super::{ActionKind, Cluster, Heal, Override, RandomFault, Scenario};
 use crate::schedule::{Configuration, Plan};
 
 /// The shares of the runs with each variation. They are independent, except that no run is both focused and overtaken, or crossed and scaled.
@@ -145,14 +145,14 @@ impl Variable {
     /// Takes the settings of `other`, and those of its faults that fit `cluster`. The workload and the faults that have a table stay.
     fn crossed_with(&self, other: &Self, cluster: &Cluster) -> Vec<Override> {
         let borrowed = other.random_faults().filter(|fault| fits(fault, cluster));
-        let borrowed: Vec<FaultKind> = borrowed.map(|fault| fault.profile.kind).collect();
+        let borrowed: Vec<ActionKind> = borrowed.map(|fault| fault.profile.kind).collect();
         let own = self.random_faults().map(|fault| fault.profile.kind);
         let kept = own.filter(|kind| is_workload(*kind) || self.table_of(*kind).is_some());
-        let kinds: BTreeSet<&str> = kept.chain(borrowed.iter().copied()).map(FaultKind::id).collect();
+        let kinds: BTreeSet<&str> = kept.chain(borrowed.iter().copied()).map(ActionKind::id).collect();
 
         let mut overrides = vec![set(&["random_faults", "kinds"], Vec::from_iter(kinds))];
         let table =
-            |kind: &FaultKind| Some(set(&["random_faults", kind.id()], other.table_of(*kind)?.clone()));
+            |kind: &ActionKind| Some(set(&["random_faults", kind.id()], other.table_of(*kind)?.clone()));
         overrides.extend(borrowed.iter().filter_map(table));
         let settings = other.written.get("cluster").and_then(Value::as_table).into_iter().flatten();
         let settings = settings.filter(|(key, _)| !OF_TOPOLOGY.contains(&key.as_str()));
@@ -167,17 +167,19 @@ impl Variable {
         self.scenario.random_faults.iter().flat_map(|random| &random.kinds)
     }
 
-    fn table_of(&self, kind: FaultKind) -> Option<&Value> {
+    fn table_of(&self, kind: ActionKind) -> Option<&Value> {
         self.written.get("random_faults")?.get(kind.id())
     }
 }
 
 /// Whether `kind` is part of a scenario's workload: it starts clients or autoscalers, or changes the placement or the members.
-fn is_workload(kind: FaultKind) -> bool {
-    use FaultKind as K;
+fn is_workload(kind: ActionKind) -> bool {
+    use ActionKind as K;
     let starts_clients =
         [K::ClientApi, K::ClientApplication, K::ClientGateway, K::ClientTransactions, K::ClientIdle];
-    kind.is_operation() || starts_clients.contains(&kind) || [K::OpsMembers, K::OpsAutoscale].contains(&kind)
+    kind.is_placement_change()
+        || starts_clients.contains(&kind)
+        || [K::OpsMembers, K::OpsAutoscale].contains(&kind)
 }
 
 /// Whether a scenario of `cluster` can borrow `fault`.

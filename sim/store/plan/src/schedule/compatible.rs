@@ -5,21 +5,21 @@ use eraft_env::buggify::Point;
 
 use super::faults::SCRIPTED;
 use super::{FaultEvent, Plan};
-use crate::scenario::FaultKind::{self, ClientApi, ClientApplication, ClientGateway, ClientTransactions};
+use crate::scenario::ActionKind::{self, ClientApi, ClientApplication, ClientGateway, ClientTransactions};
 use crate::scenario::{Action, Heal, RotStore, Target};
 
 /// If the first random `client.transactions` is this late, the run may postpone it to the end of the faults.
 const LATE_TRANSACTIONS_MS: u64 = 2_000;
 
 /// Whether a run with `kind` cannot have `other`.
-fn excludes(kind: FaultKind, other: FaultKind) -> bool {
+fn excludes(kind: ActionKind, other: ActionKind) -> bool {
     match kind {
         // The operator's tools and the other clients need the key-value machine.
         ClientApplication => {
             matches!(other, ClientApi | ClientGateway | ClientTransactions) || other.id().starts_with("ops.")
         }
         // API clients call the gateways themselves, and their oracles allow no loss of keys.
-        ClientApi => matches!(other, ClientGateway | FaultKind::OpsDataLost),
+        ClientApi => matches!(other, ClientGateway | ActionKind::OpsDataLost),
         _ => false,
     }
 }
@@ -72,7 +72,7 @@ impl Plan {
         // Administrative operations are repeated after the faults, but only on groups whose members are all healthy.
         // A standby group's start command starts all of its nodes.
         let needs_all =
-            |kind: FaultKind| (heals_all && kind.is_administrative()) || kind == FaultKind::OpsAutoscale;
+            |kind: ActionKind| (heals_all && kind.is_administrative()) || kind == ActionKind::OpsAutoscale;
         if self.faults.iter().any(|fault| fault.is_random() && needs_all(fault.kind())) {
             self.configuration.heal = Heal::All;
         }
@@ -80,7 +80,7 @@ impl Plan {
         if first_ms >= Some(LATE_TRANSACTIONS_MS)
             && self.configuration.heal == Heal::Majority
             && cluster.spares == 0
-            && self.faults.iter().all(|fault| fault.kind() != FaultKind::OpsRecover)
+            && self.faults.iter().all(|fault| fault.kind() != ActionKind::OpsRecover)
             && let Some(place) = self.faults.iter().position(is_transactions)
         {
             let at_ms = self.configuration.phases.safety_ms - 1;
@@ -107,9 +107,9 @@ impl Plan {
         }
     }
 
-    fn remove_random(&mut self, is_removed: impl Fn(FaultKind) -> bool) {
+    fn remove_random(&mut self, is_removed: impl Fn(ActionKind) -> bool) {
         self.faults.retain(|fault| !fault.is_random() || !is_removed(fault.kind()));
-        for kind in FaultKind::ALL.into_iter().filter(|kind| is_removed(*kind)) {
+        for kind in ActionKind::ALL.into_iter().filter(|kind| is_removed(*kind)) {
             if self.faults.iter().all(|fault| fault.kind() != kind) {
                 self.kinds.retain(|id| id != kind.id());
             }
@@ -132,7 +132,7 @@ mod tests {
         for plan in (0..100).map(|seed| Plan::new(&scenario, seed)) {
             let has = |kind| plan.faults.iter().any(|fault| fault.kind() == kind);
             let has_spares = plan.configuration.cluster.spares > 0;
-            assert!(!has(if has_spares { FaultKind::OpsRecover } else { FaultKind::OpsMembers }));
+            assert!(!has(if has_spares { ActionKind::OpsRecover } else { ActionKind::OpsMembers }));
             assert!(!has(ClientApi) || (!has(ClientGateway) && plan.faults[0].kind() == ClientApi));
             assert_eq!(plan.configuration.checks.iter().any(|id| id == "kv.linearizable"), !has(ClientApi));
             seen.extend(plan.faults.iter().map(FaultEvent::kind));

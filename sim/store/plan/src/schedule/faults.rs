@@ -3,7 +3,8 @@
 use eraft_env::random::Draws;
 
 use super::FaultEvent;
-use crate::scenario::{FaultKind, Numbers, Profile, RandomFault, Scenario, Target};
+use crate::scenario::parameters::Sampler;
+use crate::scenario::{ActionKind, Profile, RandomFault, Scenario, Target};
 
 /// The prefix of the ID of a fault that the scenario schedules itself.
 pub(super) const SCRIPTED: &str = "scripted#";
@@ -11,42 +12,32 @@ pub(super) const SCRIPTED: &str = "scripted#";
 /// Faults of one kind in one run, at most.
 const FAULTS_PER_KIND_MAX: u64 = 10_000;
 
-// The ordinals of a fault's draws. A new one goes to the end, so that the others keep their values.
+// The ordinals of the draws that all actions have. The catalogues use the other numbers up to 15 for parameters.
 const ARRIVAL: u64 = 0;
 const TARGET: u64 = 1;
 const DURATION: u64 = 2;
-const RATE: u64 = 3;
-const DELAY: u64 = 4;
-const BYTES: u64 = 5;
-const SHAPE: u64 = 6;
-const CLIENTS: u64 = 7;
 const AFTER: u64 = 8;
 const WITHIN: u64 = 9;
-const FACTOR: u64 = 10;
-const SPEED: u64 = 11;
-const JUMP: u64 = 12;
-const ROT: u64 = 13;
 const DIRECTION: u64 = 14;
-const STORES: u64 = 15;
 const THERE: u64 = 16;
 
 /// The kinds of faults that this run has: those at named moments, and a `share` of the random ones in a swarm.
-pub(super) fn kinds(scenario: &Scenario, swarm: &Draws, share: f64) -> Vec<FaultKind> {
+pub(super) fn kinds(scenario: &Scenario, swarm: &Draws, share: f64) -> Vec<ActionKind> {
     let random = scenario.random_faults.as_ref();
-    let drawn = |kind: FaultKind| {
+    let drawn = |kind: ActionKind| {
         random.is_some_and(|random| {
             random.kinds.iter().any(|fault| fault.profile.kind == kind)
                 && (!random.subset || swarm.draw(kind.id(), 0, 0).chance(share))
         })
     };
     let named = |kind| scenario.faults.iter().any(|fault| fault.profile.kind == kind);
-    FaultKind::ALL.into_iter().filter(|kind| named(*kind) || drawn(*kind)).collect()
+    ActionKind::ALL.into_iter().filter(|kind| named(*kind) || drawn(*kind)).collect()
 }
 
 /// All faults, by time and then by name.
 pub(super) fn generate(
     scenario: &Scenario,
-    kinds: &[FaultKind],
+    kinds: &[ActionKind],
     safety_ms: u64,
     swarm: &Draws,
     schedule: &Draws,
@@ -95,30 +86,16 @@ fn arrivals(fault: &RandomFault, safety_ms: u64, swarm: &Draws, schedule: &Draws
 }
 
 fn event(id: String, at_ms: u64, profile: &Profile, schedule: &Draws, site: &str, number: u64) -> FaultEvent {
-    fn pick<T: Clone>(choices: &[T], schedule: &Draws, site: &str, number: u64, ordinal: u64) -> T {
-        let mut draw = schedule.draw(site, number, ordinal);
-        draw.pick(choices).expect("a scenario's choices are never empty").clone()
-    }
-    let after = pick(&profile.after, schedule, site, number, AFTER);
+    let sampler = Sampler { draws: schedule, site, number };
+    let after = sampler.pick(&profile.after, AFTER);
     FaultEvent {
         id,
         at_ms,
         after,
-        delay_after_ms: after.map_or(0, |_| profile.within_ms.draw(schedule, site, number, WITHIN)),
-        action: profile.action(Numbers {
-            rate: profile.rate.draw(schedule, site, number, RATE),
-            delay_ms: profile.delay_ms.draw(schedule, site, number, DELAY),
-            bytes_per_second: profile.bytes_per_second.draw(schedule, site, number, BYTES),
-            factor: profile.factor.draw(schedule, site, number, FACTOR),
-            speed: profile.speed.draw(schedule, site, number, SPEED),
-            jump_ms: profile.jump_ms.draw(schedule, site, number, JUMP),
-            rot: pick(&profile.rots, schedule, site, number, ROT),
-            stores: pick(&profile.stores, schedule, site, number, STORES),
-            shape: pick(&profile.shapes, schedule, site, number, SHAPE),
-            clients: pick(&profile.clients, schedule, site, number, CLIENTS),
-        }),
-        target: pick(&profile.targets, schedule, site, number, TARGET),
-        direction: pick(&profile.directions, schedule, site, number, DIRECTION),
-        duration_ms: profile.duration_ms.as_ref().map(|set| set.draw(schedule, site, number, DURATION)),
+        delay_after_ms: after.map_or(0, |_| sampler.number(&profile.within_ms, WITHIN)),
+        action: profile.ranges.sample(sampler),
+        target: sampler.pick(&profile.targets, TARGET),
+        direction: sampler.pick(&profile.directions, DIRECTION),
+        duration_ms: profile.duration_ms.as_ref().map(|it| sampler.number(it, DURATION)),
     }
 }

@@ -24,7 +24,7 @@ use eraft_env::random::Draws;
 use serde::{Deserialize, Serialize};
 
 use crate::scenario::{
-    Action, Cluster, Command, Direction, Disk, FaultKind, Heal, Network, Operators, Phases, Scenario, Step,
+    Action, ActionKind, Cluster, Command, Direction, Disk, Heal, Network, Operators, Phases, Scenario, Step,
     Target, Trigger, Workload, oracles, places,
 };
 
@@ -118,7 +118,7 @@ pub fn is_zero(number: &u64) -> bool {
 
 impl FaultEvent {
     /// Its kind.
-    pub fn kind(&self) -> FaultKind {
+    pub fn kind(&self) -> ActionKind {
         self.action.kind()
     }
 }
@@ -198,12 +198,14 @@ impl Plan {
         self.must_judge().into_iter().filter(|oracle| judged.get(*oracle).copied().unwrap_or(0) == 0)
     }
 
-    /// The oracles that must be exercised: all of the run's oracles except the conditional ones or, with a script, only
+    /// The oracles that must be exercised: all of the run's oracles except those that may be idle or, with a script, only
     /// the script's oracle and the client oracles if there are clients.
     pub fn must_judge(&self) -> Vec<&str> {
         let checks = self.configuration.checks.iter().map(String::as_str);
         if self.steps.is_empty() {
-            return checks.filter(|id| !oracles::is_conditional(id)).collect();
+            return checks
+                .filter(|id| oracles::Oracle::named(id).is_none_or(|oracle| !oracle.may_be_idle))
+                .collect();
         }
         let has_clients = self.configuration.workload.clients > 0 || self.steps.iter().any(Step::has_client);
         let of_clients: &[&str] = match self.configuration.cluster.groups {

@@ -34,7 +34,7 @@ fn removing_a_kind_of_fault_moves_no_other_draw() {
     );
     for seed in 0..5 {
         let (all, fewer) = (plan(SWARM, seed), plan(&without, seed));
-        let stays = |kind: FaultKind| {
+        let stays = |kind: ActionKind| {
             let id = kind.id();
             let of_network = ["net.loss", "net.delay", "net.slow", "net.reset"];
             id.starts_with("node.") || id.starts_with("disk.") || of_network.contains(&id)
@@ -73,8 +73,8 @@ fn a_subset_leaves_the_chosen_kinds_as_they_are() {
             .collect();
         assert_eq!(kept, some.faults.iter().collect::<Vec<_>>());
     }
-    let needs_more = |kind: &FaultKind| kind.is_opt_in() || kind.check_cluster(&Cluster::default()).is_err();
-    let of_one_group = FaultKind::ALL.iter().filter(|kind| !needs_more(kind)).count();
+    let needs_more = |kind: &ActionKind| kind.is_opt_in() || kind.check_cluster(&Cluster::default()).is_err();
+    let of_one_group = ActionKind::ALL.iter().filter(|kind| !needs_more(kind)).count();
     assert_eq!(seen.len(), of_one_group, "the others need a sharded store, or spare nodes");
 }
 
@@ -85,7 +85,7 @@ fn faults_come_at_their_rate_inside_the_safety_phase_and_in_order() {
         let plan = plan(SWARM, seed);
         assert!(plan.faults.iter().all(|fault| fault.at_ms < 30_000));
         assert!(plan.faults.is_sorted_by_key(|fault| fault.at_ms));
-        count += plan.faults.iter().filter(|fault| fault.kind() == FaultKind::NetLoss).count();
+        count += plan.faults.iter().filter(|fault| fault.kind() == ActionKind::NetLoss).count();
     }
     let expected = 12 * 30_000 / 700;
     assert!((expected * 9 / 10..expected * 11 / 10).contains(&count), "{count} of about {expected}");
@@ -120,7 +120,7 @@ fn random_faults_draw_a_direction_and_a_store_and_a_plan_from_before_has_both() 
     let text = "[random_faults]\nkinds = [\"net.loss\", \"disk.full\"]\nmean_interval_ms = 300\n";
     let faults: Vec<FaultEvent> = (0..5).flat_map(|seed| plan(text, seed).faults).collect();
     for (_, direction) in Direction::WORDS {
-        let of_links = |fault: &&FaultEvent| fault.kind() == FaultKind::NetLoss;
+        let of_links = |fault: &&FaultEvent| fault.kind() == ActionKind::NetLoss;
         let mut found = faults.iter().filter(of_links).filter(|fault| fault.direction == direction);
         assert!(found.next().is_some(), "{direction:?}");
     }

@@ -7,7 +7,7 @@ use eraft_testbed_core::verdict::Violation as Summary;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Diagnosis, Statement};
-use crate::oracles::ORACLES;
+use crate::oracles::Oracle;
 
 /// The end of the message of a broken premise.
 const PREMISE_ADVICE: &str =
@@ -36,7 +36,7 @@ impl Violation {
             summary.message.push_str(PREMISE_ADVICE);
         }
         if diagnosis.rule.is_empty()
-            && let Some(known) = ORACLES.iter().find(|known| known.id == oracle)
+            && let Some(known) = Oracle::named(oracle)
         {
             known.about.clone_into(&mut diagnosis.rule);
         }

@@ -5,12 +5,11 @@
 //! and checks its properties. Safety properties are `always` properties named after their oracle, and
 //! `sometimes` properties guard against vacuous models. The models include [`founding`] (group bootstrap),
 //! [`group`] (Raft cores, disks and messages) and [`sessions`] (the key-value machine with clients, retries
-//! and eviction). [`commit`] models the design of the two-phase commit.
+//! and eviction).
 //!
 //! The models use no tasks, clocks or async runtime, only the model checker's own threads.
 
 pub mod bounds;
-pub mod commit;
 pub mod founding;
 pub mod group;
 mod judge;

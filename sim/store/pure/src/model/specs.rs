@@ -3,7 +3,6 @@
 use eraft_base::mutants::Mutants;
 
 use super::bounds::Bounds;
-use super::commit::{self, Commits, Flaw};
 use super::founding::{self, Beginning};
 use super::group::{FAILOVER, Grain, Group};
 use super::reached::Reached;
@@ -50,29 +49,7 @@ pub fn all() -> Vec<Check> {
             check(founding::spec(model), &brake)
         }),
     });
-    let commits = commit::all().map(commit_check);
-    sessions.chain(foundings).chain(commits).chain(shards).chain(groups).collect()
-}
-
-/// Returns the named model of the commit protocol, with a `flaw` in its design.
-pub fn with_flaw(name: &str, flaw: Flaw) -> Option<Check> {
-    let mut model = commit::all().into_iter().find(|model| model.name == name)?;
-    model.flaw = Some(flaw);
-    Some(commit_check(model))
-}
-
-fn commit_check(model: Commits) -> Check {
-    Check {
-        name: model.name,
-        run: Box::new(move |options: &Options, brake: Brake| {
-            let mut model = model.clone();
-            model.brake = brake.clone();
-            if let Some((_, depth)) = options.bounds.iter().find(|(name, _)| name == "depth") {
-                model.depth = *depth;
-            }
-            check(commit::spec(model), &brake)
-        }),
-    }
+    sessions.chain(foundings).chain(shards).chain(groups).collect()
 }
 
 /// Returns the named group model, checked only by `oracles`. This shows the consequences of a bug when the

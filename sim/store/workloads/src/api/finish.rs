@@ -21,7 +21,7 @@ use super::frontend::Frontend;
 use super::inputs::Inputs;
 use super::protocol::request;
 use crate::reference::Reply;
-use crate::scenario::FaultKind;
+use crate::scenario::ActionKind;
 use crate::scenario::oracles::{API_REFUSAL, API_STATUS};
 use crate::scenario::places::{self, Place};
 use crate::schedule::OperationKind;
@@ -124,7 +124,7 @@ impl ApiClient {
         let is_node =
             |address: &String| nodes.iter().any(|node| places::address(*node).to_string() == *address);
         // A node reports the address in its own list for a member that it cannot reach.
-        let is_right = found.as_slice().iter().all(is_node) || self.world.plans(FaultKind::OpsOtherList);
+        let is_right = found.as_slice().iter().all(is_node) || self.world.plans(ActionKind::OpsOtherList);
         let what = || statement!("discovery at {leader}", leader);
         let wrong = || {
             statement!(

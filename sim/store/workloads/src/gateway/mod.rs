@@ -24,7 +24,7 @@ use crate::Clients;
 use crate::observer::wording;
 use crate::scenario::oracles::{FENCING_FOREIGN, GATEWAY_WATCH_LIVENESS};
 use crate::scenario::places::{self, Place};
-use crate::scenario::{Action, FaultKind};
+use crate::scenario::{Action, ActionKind};
 use crate::schedule::FaultEvent;
 use crate::world::AGAIN;
 pub use application::Application;
@@ -66,7 +66,7 @@ impl Switch {
 impl Clients {
     /// Whether the plan switches any client to the gateway.
     pub fn has_gateway_clients(&self) -> bool {
-        self.world.plans(FaultKind::ClientGateway)
+        self.world.plans(ActionKind::ClientGateway)
     }
 
     /// Switches the workload's clients in `hit` to the gateway.
@@ -81,7 +81,7 @@ impl Clients {
             has_switched |= progress.gateway.application.set(application).is_ok();
             progress.gateway.switched.notify_waiters();
         }
-        self.world.count(FaultKind::ClientGateway, has_switched);
+        self.world.count(ActionKind::ClientGateway, has_switched);
     }
 
     /// Checks, after the workload has ended, that every watcher catches up and that every `healthy` member forwards writes.

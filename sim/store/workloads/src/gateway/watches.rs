@@ -32,7 +32,7 @@ use crate::observer::logs::activity;
 use crate::observer::transactions::SHARED;
 use crate::observer::wording;
 use crate::scenario::oracles::{GATEWAY_WATCH_LIVENESS, GATEWAY_WATCH_ORDER};
-use crate::scenario::{FaultKind, places};
+use crate::scenario::{ActionKind, places};
 use crate::schedule::OperationKind;
 use crate::transactions::REGISTERS;
 use crate::workload::Progress;
@@ -113,7 +113,7 @@ pub async fn run(progress: Arc<Progress>) {
         let (burst_ms, turn) = (draw.below(safety_ms), draw.below(1 << 16));
         let key = if number % BUSY_KEY_EVERY == BUSY_KEY_EVERY - 1 {
             let number = draw.below(workload.keys.min(3));
-            let is_register = world.plans(FaultKind::ClientTransactions) && draw.chance(0.5);
+            let is_register = world.plans(ActionKind::ClientTransactions) && draw.chance(0.5);
             Bytes::from(format!("{}{number}", if is_register { REGISTERS } else { SHARED }))
         } else {
             let key = Bytes::from(format!("w{client}.{number}"));

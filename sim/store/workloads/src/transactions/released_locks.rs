@@ -15,7 +15,7 @@ use super::Caller;
 use super::calls::LEASE_OF_LOCK;
 use super::inputs::{MUTEX, compare, only, operation};
 use crate::scenario::oracles::TXN_LOCKS_END;
-use crate::scenario::{self, FaultKind};
+use crate::scenario::{self, ActionKind};
 use crate::world::Phase;
 
 const TTL: Duration = Duration::from_secs(1);
@@ -71,7 +71,7 @@ impl Caller {
             turns.store(0, Relaxed);
             let lease = self.lock_as_released().await;
             // A fault can make a client miss its open turn.
-            if !self.world.has_hit(|kind| kind != FaultKind::ClientTransactions) {
+            if !self.world.has_hit(|kind| kind != ActionKind::ClientTransactions) {
                 self.world.judged(TXN_LOCKS_END, 1);
                 if turns.load(Relaxed) > TURNS_MAX * self.lock_contenders() {
                     let turns = turns.load(Relaxed);

@@ -22,7 +22,7 @@ use super::inputs::{MUTEX, REGISTERS};
 use super::{Caller, words};
 use crate::observer::transactions::{Applied, LISTS, PREFIX, SHARED};
 use crate::reference::transaction::KeyState;
-use crate::scenario::FaultKind;
+use crate::scenario::ActionKind;
 use crate::scenario::oracles::WATCH_EVENTS;
 use crate::world::Phase;
 
@@ -166,7 +166,7 @@ fn may_be_gone(begun: Duration, behind: u64, events_max: u64, applied: &Applied)
 impl Caller {
     /// Starts or resumes one watch after another, until the faults end.
     pub(super) async fn keep_watching(&self, start: u64) {
-        let is_quiet = self.world.plans(FaultKind::OpsRecover)
+        let is_quiet = self.world.plans(ActionKind::OpsRecover)
             && self.world.draws.draw("quiet watches", 0, 0).chance(QUIET_SHARE);
         for round in 0.. {
             let mut draw = self.world.draws.draw(&format!("prefix watch {start}"), self.number, round);

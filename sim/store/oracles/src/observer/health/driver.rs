@@ -17,7 +17,7 @@ use eraft_sim_pure::statement;
 
 use super::impact::has_clock_faults;
 use crate::observer::wording;
-use crate::scenario::FaultKind;
+use crate::scenario::ActionKind;
 use crate::scenario::oracles::DRIVER_PREMISES;
 use crate::schedule::Plan;
 
@@ -81,7 +81,7 @@ impl Drivers {
         let buggify = &plan.configuration.buggify;
         let bytes = |setting: u64| usize::try_from(setting).unwrap_or(usize::MAX);
         let has_true_clocks = !has_clock_faults(plan);
-        let is_tuned = plan.faults.iter().any(|fault| fault.kind() == FaultKind::OpsSettings);
+        let is_tuned = plan.faults.iter().any(|fault| fault.kind() == ActionKind::OpsSettings);
         let keeps_timeouts = has_true_clocks && !is_tuned && !buggify.contains_key(Point::EarlyElection.id());
         let rules = Rules {
             log_bytes_max: bytes(cluster.log_bytes_max)..=bytes(cluster.log_bytes_max),

@@ -16,7 +16,7 @@ use eraft_sim_pure::statement;
 use super::bounds::Bounds;
 use super::disturbances::Disturbances;
 use crate::observer::wording;
-use crate::scenario::FaultKind;
+use crate::scenario::ActionKind;
 use crate::scenario::oracles::AVAILABILITY_FAILOVER;
 use crate::scenario::places::Place;
 
@@ -54,13 +54,13 @@ impl Failovers {
     pub(super) fn fault_started(
         &mut self,
         now: Duration,
-        kind: FaultKind,
+        kind: ActionKind,
         hit: &[Party],
         disturbances: &Disturbances,
         bounds: &Bounds,
     ) {
-        let kills = matches!(kind, FaultKind::NodeKill | FaultKind::NodeRestart);
-        self.has_silent_fault |= !kills && !matches!(kind, FaultKind::NetReset | FaultKind::NetRefuse);
+        let kills = matches!(kind, ActionKind::NodeKill | ActionKind::NodeRestart);
+        self.has_silent_fault |= !kills && !matches!(kind, ActionKind::NetReset | ActionKind::NetRefuse);
         let is_killed = |exit: &Exit| kills && exit.at == now && hit == [Party::Node(exit.leader)];
         let exit = self.exit.take().filter(is_killed).filter(|_| !self.has_silent_fault);
         self.end_watch(now);

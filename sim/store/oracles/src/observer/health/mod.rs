@@ -33,7 +33,7 @@ use eraft_raft::Effect;
 use eraft_sim_pure::diagnosis::Violation;
 
 use super::{State, Watcher};
-use crate::scenario::FaultKind;
+use crate::scenario::ActionKind;
 use crate::scenario::oracles::{
     AVAILABILITY_CATCH_UP, AVAILABILITY_CLIENTS, AVAILABILITY_FAILOVER, AVAILABILITY_HANDOVER,
     AVAILABILITY_LEADER, DRIVER_PREMISES, RESOURCE_FLOW_CONTROL, RESOURCE_LOG, RESOURCE_RESERVE,
@@ -91,7 +91,7 @@ impl Health {
         let configuration = &plan.configuration;
         let groups = places::of(&configuration.cluster);
         let true_epoch = (!impact::has_clock_faults(plan)).then_some(epoch);
-        let may_recover = plan.faults.iter().any(|fault| fault.kind() == FaultKind::OpsRecover);
+        let may_recover = plan.faults.iter().any(|fault| fault.kind() == ActionKind::OpsRecover);
         Self {
             bounds: Bounds::new(configuration),
             disturbances: impact::initial_disturbances(plan),
@@ -282,7 +282,7 @@ impl Watcher {
     ) {
         self.with_health(|health, now| {
             let Health { groups, disturbances, failovers, bounds, .. } = health;
-            let reset = groups.values_mut().filter(|_| fault.kind() == FaultKind::NetReset);
+            let reset = groups.values_mut().filter(|_| fault.kind() == ActionKind::NetReset);
             let reset: Vec<_> = reset.map(|group| (group.healthy_voters(now, disturbances), group)).collect();
             impact::record(disturbances, now, fault, hit, cut, bounds);
             for (healthy, group) in reset {

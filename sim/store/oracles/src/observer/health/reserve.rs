@@ -15,7 +15,7 @@ use eraft_sim_pure::diagnosis::Violation;
 use eraft_sim_pure::statement;
 
 use crate::invariants::shards::DataKey;
-use crate::scenario::FaultKind;
+use crate::scenario::ActionKind;
 use crate::scenario::oracles::RESOURCE_RESERVE;
 use crate::scenario::places::Place;
 use crate::schedule::Plan;
@@ -49,7 +49,7 @@ impl Reserves {
     /// Returns `None` if the plan has writes that a full group must accept: commits, the commands of an application, and those that
     /// scripts and API clients propose directly at a replica.
     pub(super) fn new(plan: &Plan) -> Option<Self> {
-        use FaultKind as K;
+        use ActionKind as K;
         let (cluster, workload, network) =
             (&plan.configuration.cluster, &plan.configuration.workload, &plan.configuration.network);
         let has = |kinds: &[K]| plan.faults.iter().any(|fault| kinds.contains(&fault.kind()));

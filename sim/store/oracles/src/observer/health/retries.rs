@@ -18,7 +18,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::impact::has_clock_faults;
 use crate::observer::wording;
-use crate::scenario::FaultKind;
+use crate::scenario::ActionKind;
 use crate::scenario::oracles::RESOURCE_RETRIES;
 use crate::scenario::places;
 use crate::schedule::Plan;
@@ -48,7 +48,7 @@ pub(super) struct Retries {
 
 impl Retries {
     pub(super) fn new(plan: &Plan) -> Self {
-        let has_locks = plan.faults.iter().any(|fault| fault.kind() == FaultKind::ClientTransactions);
+        let has_locks = plan.faults.iter().any(|fault| fault.kind() == ActionKind::ClientTransactions);
         let has_shards = plan.configuration.cluster.groups > 0;
         Self {
             quick_attempts: if has_shards { QUICK_ATTEMPTS_WITH_SHARDS } else { QUICK_ATTEMPTS },

@@ -6,7 +6,6 @@
 use serde::{Deserialize, Serialize};
 
 use super::catalogue::Action;
-use super::entry::FromSlot;
 
 /// The kind of message that a fault such as `net.lose_one` counts and affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,12 +62,6 @@ impl MessageKind {
             Self::Heartbeat => "heartbeat message",
         };
         format!("{noun} {number} {} {target}", direction.replace(" and ", " or "))
-    }
-}
-
-impl FromSlot<u64> for MessageKind {
-    fn from_slot(position: u64) -> Self {
-        (0..).zip(Self::WORDS).find(|(at, _)| *at == position).map_or(Self::Any, |(_, (_, kind))| kind)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The parts of a catalogue entry, and the macro that generates [`FaultKind`] and `Action` from the entries.
+//! The parts of a catalogue entry, and the macro that generates [`ActionKind`] and `Action` from the entries.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,11 +6,46 @@ use std::sync::LazyLock;
 
 use eraft_env::random::Draw;
 
-use super::catalogue::{DIRECTION, FaultKind};
+use super::catalogue::{ActionKind, DIRECTION, Ranges};
 use super::placement::{Chooser, Placed};
-use super::profile::Profile;
 use crate::scenario::parameters::DURATION_MS;
 use crate::scenario::{Cluster, CommandKind, Target};
+
+/// The three kinds of entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Catalogue {
+    Fault,
+    Workload,
+    /// An operator's action.
+    Operation,
+}
+
+impl Catalogue {
+    /// The name in listings.
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Fault => "fault",
+            Self::Workload => "workload",
+            Self::Operation => "operation",
+        }
+    }
+}
+
+/// The parties whose unavailability an action excuses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Impact {
+    Nobody,
+    /// The targets, while the action lasts.
+    Targets,
+    /// The links that are partitioned, while the action lasts.
+    Links,
+    /// The targets, for the rest of the run.
+    TargetsPermanently,
+    /// All clients, for the rest of the run.
+    ClientsPermanently,
+    /// The whole cluster, for the rest of the run.
+    ClusterPermanently,
+}
 
 /// How a fault ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +112,7 @@ pub(super) struct Rules {
     /// Whether the fault has a `direction` key.
     pub(super) has_direction: bool,
     /// The target of an entry of `[[faults]]` that names none. With `None`, the target is required.
-    pub(super) default_target: fn(&Profile) -> Option<Target>,
+    pub(super) default_target: fn(&Ranges) -> Option<Target>,
     /// The targets that `[random_faults]` samples from by default. Their order determines the plan of a seed.
     pub(super) random_targets: &'static [Target],
     pub(super) requires: &'static [Requirement],
@@ -89,96 +124,77 @@ pub(super) struct Rules {
     pub(super) command: Option<fn(&mut Chooser<'_>) -> Option<CommandKind>>,
 }
 
-/// Converts the value in a field of `Numbers` to the type of a parameter.
-pub(super) trait FromSlot<S> {
-    fn from_slot(slot: S) -> Self;
-}
-
-impl<T> FromSlot<T> for T {
-    fn from_slot(slot: T) -> Self {
-        slot
-    }
-}
-
-/// Names the field of [`Profile`] that corresponds to a field of `Numbers`.
-macro_rules! profile_field {
-    ($profile:ident.shape) => {
-        $profile.shapes
-    };
-    ($profile:ident.rot) => {
-        $profile.rots
-    };
-    ($profile:ident.$field:ident) => {
-        $profile.$field
-    };
-}
-
-/// Generates `FaultKind`, `Action` and their lookup functions. `catalogue.rs` documents the syntax of an entry.
+/// Generates `ActionKind`, `Ranges`, `Action` and their lookup functions. `catalogue/mod.rs` documents the syntax of an entry.
 macro_rules! catalogue {
+    (; $( $catalogue:ident { $( $number:literal: $id:literal $fault:ident $entry:tt )* } )*) => {
+        catalogue!($($( $catalogue $number: $id $fault $entry )*)*);
+    };
     ($(
-        $number:literal: $id:literal $fault:ident {
+        $catalogue:ident $number:literal: $id:literal $fault:ident {
             about: $about:literal,
-            $( parameters: { $( $(#[$attribute:meta])* $field:ident: $type:ident in $slot:ident = $spec:expr; )+ }, )?
+            $( parameters: { $( $(#[$attribute:meta])* $field:ident: $type:ident $(@ $ordinal:literal)? = $spec:expr; )+ }, )?
             ends: $ends:expr,
             rules: $rules:expr,
+            impact: $impact:expr,
+            $( invalidates: [$($invalidated:expr),+], )?
+            $( delays_by: $delay:ident, )?
             describe: |$target:pat_param $(, $direction:ident)?| $sentence:expr,
             $( simpler: [$($simpler:expr),+ $(,)?], )?
         }
     )*) => {
-        /// A kind of fault.
+        /// An entry of a catalogue.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum FaultKind {
+        pub enum ActionKind {
             $( #[doc = $about] $fault = $number, )*
         }
 
-        impl FaultKind {
+        impl ActionKind {
             /// All kinds, in the order in which reports list them.
-            pub const ALL: [FaultKind; [$($number),*].len()] = [$( FaultKind::$fault ),*];
+            pub const ALL: [ActionKind; [$($number),*].len()] = [$( ActionKind::$fault ),*];
 
             /// Returns the stable ID, such as `net.loss`.
             pub fn id(self) -> &'static str {
-                match self { $( FaultKind::$fault => $id, )* }
+                match self { $( ActionKind::$fault => $id, )* }
             }
 
             /// Returns the description that `cargo sim list` shows.
             pub fn about(self) -> &'static str {
-                match self { $( FaultKind::$fault => $about, )* }
+                match self { $( ActionKind::$fault => $about, )* }
+            }
+
+            pub fn catalogue(self) -> Catalogue {
+                match self { $( ActionKind::$fault => Catalogue::$catalogue, )* }
+            }
+
+            pub fn impact(self) -> Impact {
+                match self { $( ActionKind::$fault => $impact, )* }
+            }
+
+            /// Returns the resource oracles whose assumptions it breaks.
+            pub fn invalidated_oracles(self) -> &'static [&'static str] {
+                match self { $( ActionKind::$fault => &[$($($invalidated),+)?], )* }
             }
 
             pub(super) fn ends(self) -> Ends {
-                match self { $( FaultKind::$fault => $ends, )* }
+                match self { $( ActionKind::$fault => $ends, )* }
             }
 
             pub(super) fn rules(self) -> &'static Rules {
-                match self { $( FaultKind::$fault => { const RULES: Rules = $rules; &RULES } )* }
+                match self { $( ActionKind::$fault => { const RULES: Rules = $rules; &RULES } )* }
             }
 
             /// Returns the scenario keys of the entry's `parameters`.
             pub(super) fn own_keys(self) -> Vec<&'static str> {
                 match self { $(
-                    FaultKind::$fault => vec![$($( FaultParameter::<$type>::key(&$spec) ),+)?],
+                    ActionKind::$fault => vec![$($( FaultParameter::<$type>::key(&$spec) ),+)?],
                 )* }
             }
 
-            /// Stores the defaults of the entry's `parameters` in `profile`.
-            pub(super) fn set_defaults(self, profile: &mut Profile, is_random: bool) {
-                match self { $( FaultKind::$fault => { $($(
-                    profile_field!(profile.$slot) = FaultParameter::<$type>::default_values(&$spec, is_random);
-                )+)? } )* }
-            }
-
-            /// Stores the entry's `parameters` that `section` sets in `profile`.
-            pub(super) fn read_parameters(
-                self,
-                profile: &mut Profile,
-                section: &Section<'_>,
-            ) -> Result<(), ScenarioError> {
-                match self { $( FaultKind::$fault => { $($(
-                    if let Some(values) = FaultParameter::<$type>::values(&$spec, section)? {
-                        profile_field!(profile.$slot) = values;
-                    }
-                )+)? } )* }
-                Ok(())
+            /// Reads the entry's `parameters`. `is_random` selects the defaults of `[random_faults]`.
+            pub(super) fn read_ranges(self, section: &Section<'_>, is_random: bool) -> Result<Ranges, ScenarioError> {
+                Ok(match self { $( ActionKind::$fault => Ranges::$fault $({ $(
+                    $field: FaultParameter::<$type>::values_or_default(&$spec, section, is_random)?,
+                )+ })?, )* })
             }
 
             /// Returns the key and the schema of each of the entry's `parameters`.
@@ -189,17 +205,25 @@ macro_rules! catalogue {
             ) -> Vec<(&'static str, schemars::Schema)> {
                 use crate::scenario::schema::values::ParameterSchema;
                 match self { $(
-                    FaultKind::$fault => vec![$($( ParameterSchema::<$type>::property(&$spec, generator) ),+)?],
+                    ActionKind::$fault => vec![$($( ParameterSchema::<$type>::property(&$spec, generator) ),+)?],
                 )* }
-            }
-
-            /// Builds the action from the sampled values that this kind uses.
-            pub(super) fn action(self, numbers: Numbers) -> Action {
-                match self { $( FaultKind::$fault => Action::$fault $({ $( $field: FromSlot::from_slot(numbers.$slot) ),+ })?, )* }
             }
         }
 
-        /// A kind of fault together with its sampled parameters.
+        /// The values that a scenario allows for the parameters of an entry.
+        #[derive(Clone, Debug, PartialEq)]
+        pub enum Ranges { $( $fault $({ $( $field: <$type as Sampled>::Values ),+ })?, )* }
+
+        impl Ranges {
+            pub(crate) fn sample(&self, sampler: Sampler<'_>) -> Action {
+                match self { $( Ranges::$fault $({ $($field),+ })? => Action::$fault $({ $( $field: {
+                    let ordinals = [$($ordinal,)? ordinal_of(FaultParameter::<$type>::key(&$spec))];
+                    <$type>::sample($field, sampler, ordinals[0])
+                } ),+ })?, )* }
+            }
+        }
+
+        /// An entry together with its sampled parameters.
         #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
         #[serde(tag = "action")]
         pub enum Action { $(
@@ -209,9 +233,21 @@ macro_rules! catalogue {
 
         #[allow(unused_variables, reason = "`describe` and `simpler` need not use every parameter")]
         impl Action {
-            /// Returns the kind of fault.
-            pub fn kind(&self) -> FaultKind {
-                match self { $( Action::$fault { .. } => FaultKind::$fault, )* }
+            /// Returns its entry.
+            pub fn kind(&self) -> ActionKind {
+                match self { $( Action::$fault { .. } => ActionKind::$fault, )* }
+            }
+
+            /// Returns each parameter with its key in a scenario.
+            pub fn settings(&self) -> Vec<(&'static str, toml::Value)> {
+                match self { $( Action::$fault $({ $($field),+ })? => vec![$($(
+                    (FaultParameter::<$type>::key(&$spec), toml::Value::try_from($field).expect("a parameter is a value"))
+                ),+)?], )* }
+            }
+
+            /// Returns the time by which messages or writes may still be late when the action ends.
+            pub fn delay_ms(&self) -> u64 {
+                match *self { $( Action::$fault $({ $($field),+ })? => [$($delay,)? 0][0], )* }
             }
 
             /// Describes the effect on `target` in a clause, such as "n1 loses power".
@@ -231,9 +267,9 @@ macro_rules! catalogue {
     };
 }
 
-pub(super) use {catalogue, profile_field};
+pub(super) use catalogue;
 
-impl FaultKind {
+impl ActionKind {
     /// Returns the kind with this ID.
     pub fn by_id(id: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.id() == id)
@@ -241,13 +277,13 @@ impl FaultKind {
 
     /// Returns the scenario keys that configure this kind, besides `target`.
     pub fn parameters(self) -> &'static [&'static str] {
-        static KEYS: LazyLock<BTreeMap<FaultKind, Vec<&str>>> = LazyLock::new(|| {
-            let keys = |kind: FaultKind| {
+        static KEYS: LazyLock<BTreeMap<ActionKind, Vec<&str>>> = LazyLock::new(|| {
+            let keys = |kind: ActionKind| {
                 let duration = kind.has_duration().then_some(DURATION_MS.key);
                 let direction = kind.has_direction().then_some(DIRECTION.key);
                 (kind, duration.into_iter().chain(kind.own_keys()).chain(direction).collect())
             };
-            FaultKind::ALL.map(keys).into()
+            ActionKind::ALL.map(keys).into()
         });
         &KEYS[&self]
     }
@@ -265,7 +301,7 @@ impl FaultKind {
 
     /// Whether the fault is a controller command that changes the shard placement. Such a fault affects no node. Its
     /// target either names a group (`all of g101`) or leaves the choice open.
-    pub fn is_operation(self) -> bool {
+    pub fn is_placement_change(self) -> bool {
         self.rules().command.is_some()
     }
 
@@ -338,7 +374,7 @@ impl FaultKind {
     }
 }
 
-impl fmt::Display for FaultKind {
+impl fmt::Display for ActionKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.id())
     }

@@ -1,7 +1,7 @@
-//! The kinds of faults.
+//! The actions of a plan: faults, workloads and operators' actions.
 //!
-//! `catalogue.rs` defines each fault in one entry. The parser, the editor schema, the plan generator, the shrinker and
-//! the timeline all read that entry. Fault IDs are stable, because scenarios, reports and artifacts contain them.
+//! `catalogue/` defines each action in one entry. The parser, the editor schema, the plan generator, the oracles, the shrinker and
+//! the timeline all read that entry. The IDs are stable, because scenarios, reports and artifacts contain them.
 
 mod catalogue;
 mod decision;
@@ -10,13 +10,13 @@ mod placement;
 mod profile;
 mod values;
 
-pub use catalogue::{Action, FaultKind};
+pub use catalogue::{Action, ActionKind, Ranges};
 pub use decision::MessageKind;
 pub use decision::{Decision, Effect};
 pub(super) use entry::Hits;
-pub use entry::seconds;
+pub use entry::{Catalogue, Impact, seconds};
 pub use placement::Placed;
-pub use profile::{Numbers, Profile};
+pub use profile::Profile;
 pub use values::{Direction, RotStore, Shape, Stores, Trigger};
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 use super::*;
-use crate::scenario::{Scenario, Setting};
+use crate::scenario::Scenario;
+use crate::scenario::parameters::Sampler;
+use crate::scenario::reader::{Section, Source};
 use crate::schedule::Plan;
 
 /// Returns the action that `[[faults]]` yields for `kind` with the given extra lines.
@@ -11,23 +13,15 @@ fn action(kind: &str, lines: &str) -> Action {
 
 #[test]
 fn parameters_list_the_duration_first_and_the_direction_last() {
-    assert_eq!(FaultKind::NetReorder.parameters(), ["duration_ms", "rate", "delay_ms", "direction"]);
-    assert_eq!(FaultKind::DiskBitrot.parameters(), ["store"]);
-    assert!(FaultKind::NetReset.parameters().is_empty());
-}
-
-#[test]
-fn profile_uses_the_default_of_its_own_fault_for_a_shared_slot() {
-    let text = "[random_faults]\nkinds = [\"net.loss\", \"clock.jump\", \"clock.set_back\"]\n";
-    let random = Scenario::parse("s.toml", text).unwrap().random_faults.unwrap();
-    let jumps: Vec<_> = random.kinds.into_iter().map(|fault| fault.profile.jump_ms).collect();
-    assert_eq!(jumps, [Setting::Range(20, 3_000), Setting::Range(20, 3_000), Setting::Range(20, 3_600_000)]);
+    assert_eq!(ActionKind::NetReorder.parameters(), ["duration_ms", "rate", "delay_ms", "direction"]);
+    assert_eq!(ActionKind::DiskBitrot.parameters(), ["store"]);
+    assert!(ActionKind::NetReset.parameters().is_empty());
 }
 
 #[test]
 fn crashes_do_not_stay_active_but_corruption_does() {
-    assert!(!FaultKind::NodeCrash.stays_active());
-    assert!(FaultKind::DiskBitrot.stays_active());
+    assert!(!ActionKind::NodeCrash.stays_active());
+    assert!(ActionKind::DiskBitrot.stays_active());
 }
 
 #[test]
@@ -40,35 +34,33 @@ fn simpler_partition_changes_one_parameter_at_a_time() {
 
 #[test]
 fn describe_names_every_parameter_and_the_direction() {
-    let numbers = |number: u64, rot, stores, shape| Numbers {
-        rate: 0.1 * number as f64,
-        delay_ms: number,
-        // This also selects the kind of a single message. A write and its reply, the kinds 1 and 2, imply their direction.
-        bytes_per_second: number + 2,
-        factor: number,
-        speed: number as f64,
-        jump_ms: number,
-        rot,
-        stores,
-        shape,
-        clients: number == 1,
-    };
-    let one = numbers(1, RotStore::Log, Stores::Log, Shape::Symmetric);
-    let other = numbers(2, RotStore::State, Stores::State, Shape::Inbound);
-    for kind in FaultKind::ALL {
-        let sentence = kind.action(one).describe("n1", Direction::To);
-        let [fields, others] =
-            [one, other].map(|numbers| serde_json::to_value(kind.action(numbers)).unwrap());
-        for (name, value) in others.as_object().unwrap().iter().filter(|(name, _)| *name != "action") {
-            let mut changed = fields.clone();
-            changed[name] = value.clone();
-            let changed: Action = serde_json::from_value(changed).unwrap();
-            assert_ne!(changed.describe("n1", Direction::To), sentence, "{kind} omits {name}");
+    let draws = eraft_env::random::Draws::new(1, "test");
+    let text = "rate = [0.1, 0.9]\nloss = [0.1, 0.9]\nspeed = [0.5, 2]\n".to_owned()
+        + &ActionKind::all_parameters()
+            .into_iter()
+            .filter(|key| {
+                !["rate", "loss", "speed", "shape", "clients", "store", "message", "direction"].contains(key)
+            })
+            .map(|key| format!("{key} = {}\n", if key == "lock_contenders" { "[1, 8]" } else { "[16, 99]" }))
+            .collect::<String>();
+    let source = Source { file: "s.toml", text: &text };
+    let table = source.parse().unwrap();
+    for kind in ActionKind::ALL {
+        let ranges = kind.read_ranges(&Section::unchecked_root(source, &table), true).unwrap();
+        let samples =
+            Vec::from_iter((0..20).map(|number| ranges.sample(Sampler { draws: &draws, site: "", number })));
+        let fields = Vec::from_iter(samples.iter().map(|action| serde_json::to_value(action).unwrap()));
+        for name in fields[0].as_object().unwrap().keys().filter(|name| *name != "action") {
+            let shows = |(action, (own, other)): (&Action, (&serde_json::Value, &serde_json::Value))| {
+                let mut changed = own.clone();
+                changed[name] = other[name].clone();
+                let changed: Action = serde_json::from_value(changed).unwrap();
+                changed.describe("n1", Direction::To) != action.describe("n1", Direction::To)
+            };
+            assert!(samples.iter().zip(fields.iter().zip(&fields[1..])).any(shows), "{kind} omits {name}");
         }
-        assert_eq!(
-            kind.action(one).describe("n1", Direction::From) != sentence,
-            kind.has_direction(),
-            "{kind}"
-        );
+        let shows_direction =
+            |it: &Action| it.describe("n1", Direction::From) != it.describe("n1", Direction::To);
+        assert_eq!(samples.iter().any(shows_direction), kind.has_direction(), "{kind}");
     }
 }

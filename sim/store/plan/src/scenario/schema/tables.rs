@@ -19,7 +19,7 @@ use crate::scenario::fault::DIRECTION;
 use crate::scenario::parameters::{AT_MS, DURATION_MS, MEAN_INTERVAL_MS, Parameter, WITHIN_MS};
 use crate::scenario::step::{KEYS, WORDS, key_schemas};
 use crate::scenario::{
-    ClusterSettings, DiskSettings, FaultKind, Heal, NetworkSettings, Number, OperatorsSettings,
+    ActionKind, ClusterSettings, DiskSettings, Heal, NetworkSettings, Number, OperatorsSettings,
     PhasesSettings, Setting, Trigger, WorkloadSettings, buggify,
 };
 
@@ -229,12 +229,12 @@ struct TimedFault {
 }
 
 fn keys_by_action(schema: &mut Schema) {
-    let kinds = FaultKind::ALL.iter().map(|kind| (kind.id(), kind.parameters().to_vec()));
-    keys_by_tag(schema, "action", kinds, &FaultKind::all_parameters());
+    let kinds = ActionKind::ALL.iter().map(|kind| (kind.id(), kind.parameters().to_vec()));
+    keys_by_tag(schema, "action", kinds, &ActionKind::all_parameters());
 }
 
 /// Returns the key and the schema of each parameter of `kind`.
-fn parameters(kind: FaultKind, generator: &mut SchemaGenerator) -> Vec<(&'static str, Schema)> {
+fn parameters(kind: ActionKind, generator: &mut SchemaGenerator) -> Vec<(&'static str, Schema)> {
     let mut properties = kind.own_schemas(generator);
     properties
         .extend(kind.has_duration().then(|| (DURATION_MS.key, generator.subschema_for::<DurationMs>())));
@@ -245,7 +245,7 @@ fn parameters(kind: FaultKind, generator: &mut SchemaGenerator) -> Vec<(&'static
 /// Returns a table with the parameters of all faults. A key that faults define differently accepts each definition.
 fn parameters_of_all_faults(generator: &mut SchemaGenerator) -> Schema {
     let mut by_key: BTreeMap<&str, Vec<Schema>> = BTreeMap::new();
-    for (key, schema) in FaultKind::ALL.into_iter().flat_map(|kind| parameters(kind, generator)) {
+    for (key, schema) in ActionKind::ALL.into_iter().flat_map(|kind| parameters(kind, generator)) {
         let schemas = by_key.entry(key).or_default();
         if !schemas.contains(&schema) {
             schemas.push(schema);
@@ -286,7 +286,7 @@ struct RandomFault {
 
 /// Returns a table with one subtable for each fault.
 fn table_per_fault(generator: &mut SchemaGenerator) -> Schema {
-    let subtables = FaultKind::ALL.map(|kind| {
+    let subtables = ActionKind::ALL.map(|kind| {
         let mut subtable = described(kind.about(), generator.subschema_for::<RandomFault>());
         add_properties(&mut subtable, parameters(kind, generator));
         (kind.id(), subtable)

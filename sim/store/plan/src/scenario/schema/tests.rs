@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::tables::generate;
 use super::values::{CHOICES, PATTERN};
 use crate::scenario::step::{KEYS, WORDS};
-use crate::scenario::{FaultKind, ROOT_KEYS, Scenario, TABLES, faults};
+use crate::scenario::{ActionKind, ROOT_KEYS, Scenario, TABLES, faults};
 
 /// The generated schema, which `schema_file_is_up_to_date` compares with the checked-in file.
 static SCHEMA: LazyLock<Value> = LazyLock::new(generate);
@@ -150,10 +150,10 @@ fn schema_tables_have_the_keys_of_the_parser() {
         let keys: Vec<_> = TABLES.iter().filter(|(other, _)| other == name).map(|(_, keys)| *keys).collect();
         assert_keys(&root[name], &keys);
     }
-    assert_keys(&root["faults"]["items"], &[faults::TIMED_KEYS, &FaultKind::all_parameters()]);
+    assert_keys(&root["faults"]["items"], &[faults::TIMED_KEYS, &ActionKind::all_parameters()]);
     let random = &root["random_faults"];
-    assert_keys(random, &[faults::RANDOM_KEYS, &FaultKind::ALL.map(FaultKind::id)]);
-    for kind in FaultKind::ALL {
+    assert_keys(random, &[faults::RANDOM_KEYS, &ActionKind::ALL.map(ActionKind::id)]);
+    for kind in ActionKind::ALL {
         assert_keys(&random["properties"][kind.id()], &[faults::KIND_KEYS, kind.parameters()]);
     }
 }
@@ -219,8 +219,8 @@ fn a_fault_and_a_step_have_the_keys_that_the_reader_lets_them_have() {
         assert_eq!(by_schema, is_refused(&text), "{text}");
         refused += usize::from(by_schema);
     };
-    for key in FaultKind::all_parameters() {
-        for kind in FaultKind::ALL {
+    for key in ActionKind::all_parameters() {
+        for kind in ActionKind::ALL {
             compare(format!("{cluster}[[faults]]\naction = \"{kind}\"\nat_ms = 1\n{key} = 1\n"), key);
         }
     }

@@ -7,10 +7,10 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Value, json};
 
 use super::transforms::{bounded, described};
-use crate::scenario::oracles::ORACLES;
-use crate::scenario::parameters::{Choice, Flag, Indexed, Parameter};
+use crate::scenario::oracles;
+use crate::scenario::parameters::{Choice, Flag, Parameter};
 use crate::scenario::step::WORDS;
-use crate::scenario::{FaultKind, Number, Setting, Target, buggify};
+use crate::scenario::{ActionKind, Number, Setting, Target, buggify};
 
 /// Matches the only key of a setting's table form.
 pub const CHOICES: &str = "^choices$";
@@ -87,7 +87,7 @@ macro_rules! computed {
 computed! {
     FaultId => names(fault_ids());
     FaultPattern => or_matching(PATTERN, names(fault_groups().into_iter().chain(fault_ids())));
-    OracleId => names(ORACLES.iter().map(|oracle| (oracle.id.into(), oracle.about)));
+    OracleId => names(oracles::of_clusters().map(|oracle| (oracle.id.into(), oracle.about)));
     PointPattern => or_matching(PATTERN, names(buggify::catalogue().map(|(id, about)| (id.into(), about))));
     StepName => names(WORDS.iter().map(|word| (word.word.into(), word.about.trim())));
     // The parser checks all targets other than plain roles.
@@ -108,13 +108,13 @@ fn or_matching(pattern: &str, names: Schema) -> Schema {
 }
 
 fn fault_ids() -> impl Iterator<Item = (String, &'static str)> {
-    FaultKind::ALL.into_iter().map(|kind| (kind.id().into(), kind.about()))
+    ActionKind::ALL.into_iter().map(|kind| (kind.id().into(), kind.about()))
 }
 
 /// Returns `*` and one pattern for each prefix of the fault IDs.
 fn fault_groups() -> Vec<(String, &'static str)> {
     let mut groups = vec![("*".to_owned(), "All faults that the cluster can have.")];
-    for (prefix, _) in FaultKind::ALL.iter().filter_map(|kind| kind.id().split_once('.')) {
+    for (prefix, _) in ActionKind::ALL.iter().filter_map(|kind| kind.id().split_once('.')) {
         let group = (format!("{prefix}.*"), "");
         if !groups.contains(&group) {
             groups.push(group);
@@ -140,12 +140,6 @@ impl<T: Number + Into<Value>> ParameterSchema<T> for Parameter<T> {
 impl<T: JsonSchema> ParameterSchema<T> for Choice<T> {
     fn property(&self, generator: &mut SchemaGenerator) -> (&'static str, Schema) {
         (self.key, described(self.about, generator.subschema_for::<OneOrMany<T>>()))
-    }
-}
-
-impl<T: JsonSchema> ParameterSchema<T> for Indexed<T> {
-    fn property(&self, generator: &mut SchemaGenerator) -> (&'static str, Schema) {
-        self.0.property(generator)
     }
 }
 
