@@ -3,7 +3,7 @@
 //! It contains the full plan as well as the seed, because the plan that a seed generates can change between commits.
 
 #[cfg(madsim)]
-pub(crate) mod finding;
+pub(crate) mod any;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -292,6 +292,9 @@ struct Head {
 
 impl Head {
     fn parse(text: &str) -> Result<Self, String> {
+        if let Some(advice) = scenario::advice_for_history(text) {
+            return Err(format!(": {advice}"));
+        }
         let head: Self = serde_json::from_str(text).map_err(malformed_at)?;
         if head.format != ARTIFACT_FORMAT {
             let found = head.format;

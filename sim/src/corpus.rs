@@ -77,11 +77,16 @@ impl Entry {
 
     /// Lists the reasons why the expected outcome may prove little, such as faults that no longer fire.
     pub fn doubts(&self, outcome: &Outcome) -> Vec<String> {
-        match self.artifact.mutant {
+        match self.must_pass() {
             // What led to the bug may not have happened.
-            None => self.artifact.unmatched(outcome),
-            Some(_) => self.artifact.foreign(),
+            true => self.artifact.unmatched(outcome),
+            false => self.artifact.foreign(),
         }
+    }
+
+    /// Whether the artifact records a fixed bug that no mutant brings back.
+    pub fn must_pass(&self) -> bool {
+        self.artifact.mutant.is_none() && !self.is_open()
     }
 }
 

@@ -6,23 +6,30 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{Args, Subcommand};
+use eraft_sim_schedulers::recurrence::{Conclusion, Ending, Search};
 use serde::Serialize;
 
 use super::Failure;
 use super::output::{self, Output};
 use crate::artifact::Artifact;
 use crate::corpus;
+use crate::outcome::Verdict;
 use crate::parallel;
-use crate::runner::Simulate;
+use crate::recurrence::{self, FIX_MOMENTS};
+use crate::runner::{RunOptions, Simulate};
 
 /// The corpus directory.
 const DIRECTORY: &str = "scenarios/regressions";
+/// The seeds under which a fixed bug's artifact also runs once its faults have drifted.
+const OTHER_SEEDS: std::ops::Range<u64> = 0..25;
 
 #[derive(Debug, Args)]
 #[command(
     after_help = "An artifact without a mutant records a fixed bug and must pass. An artifact with a mutant must \
                   still fail with the same violation, and pass without the mutant. A known failure in the subdirectory \
                   open/ must still fail.\n\n\
+                  If the faults of a fixed bug no longer hit what they did, it also runs under other seeds. The exit code is 5 \
+                  if too few of those runs have all its faults.\n\n\
                   Examples:\n  cargo sim corpus run\n  cargo sim corpus add artifacts/kv-17-sim-liveness.min.json\n  \
                   cargo sim corpus prune --dry-run"
 )]
@@ -41,7 +48,7 @@ pub(super) struct Arguments {
 #[derive(Debug, Serialize)]
 struct Entry<'a> {
     artifact: &'a Path,
-    /// `ok`, `open`, `wrong`, `added`, `renewed`, `removed` or `redundant`.
+    /// `ok`, `open`, `wrong`, `undecided`, `added`, `renewed`, `removed` or `redundant`.
     state: &'static str,
     /// Why the result is unexpected, or which parts of the plan this build no longer reproduces.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -65,7 +72,8 @@ enum Command {
         #[arg(long, env = "ERAFT_OPEN")]
         open: bool,
     },
-    /// Record an artifact again, with a seed under which its mutant or open failure still shows.
+    /// Record an artifact again, with a seed under which its mutant or open failure still shows, or the faults of its fixed bug hit
+    /// what they did.
     Renew(super::renew::Arguments),
     /// Remove a mutant's artifact if a smaller one shows the same violation.
     Prune {
@@ -125,42 +133,124 @@ fn run(arguments: &Arguments, jobs: usize, simulate: Simulate, out: &mut impl Wr
         )));
     }
     for entry in &entries {
-        super::check_mutant_of(&entry.path, entry.artifact.mutant.as_deref())?;
+        super::mutant_of(&entry.path, entry.artifact.mutant.as_deref())?;
     }
     let stop = Arc::<AtomicBool>::default();
     super::end_on_interrupt(&stop)?;
     let results = parallel::map(entries.len(), jobs, |place| {
-        (!stop.load(Ordering::Relaxed)).then(|| entries[place].run(simulate))
+        (!stop.load(Ordering::Relaxed)).then(|| check(&entries[place], simulate, &stop))
     });
-    let skipped = results.iter().filter(|result| result.is_none()).count();
-    let mut wrong = 0;
+    let mut states = Vec::new();
     for (entry, result) in entries.iter().zip(results) {
-        let Some(result) = result else { continue };
-        let artifact = entry.path.as_path();
-        let path = artifact.display();
-        let (state, why, words) = match result? {
-            Ok(_) if entry.is_open() => ("open", None, format!("open   {path} still fails in the same way")),
-            Ok(outcome) => match entry.doubts(&outcome).join(", ") {
-                nothing if nothing.is_empty() => ("ok", None, format!("ok     {path}")),
-                doubts => ("ok", Some(doubts.clone()), format!("ok     {path}, but {doubts}")),
-            },
-            Err(why) => {
-                wrong += 1;
-                ("wrong", Some(why.clone()), format!("WRONG  {path}: {why}"))
-            }
+        let Some((state, why)) = result.transpose()? else { continue };
+        let (artifact, path) = (entry.path.as_path(), entry.path.display());
+        let words = match (state, &why) {
+            (State::Open, _) => format!("open   {path} still fails in the same way"),
+            (State::Wrong, Some(why)) => format!("WRONG  {path}: {why}"),
+            (State::Undecided, Some(why)) => format!("UNDECIDED  {path}: {why}"),
+            (_, Some(why)) => format!("ok     {path}, but {why}"),
+            (_, None) => format!("ok     {path}"),
         };
-        arguments.say(out, Entry { artifact, state, why }, &words)?;
+        arguments.say(out, Entry { artifact, state: state.word(), why }, &words)?;
+        states.push(state);
     }
+    let number = |state| states.iter().filter(|it| **it == state).count();
     if !arguments.is_json() {
-        writeln!(out, "{} artifacts, {wrong} with an unexpected result", entries.len() - skipped)?;
+        let others = [
+            (State::Undecided, "undecided"),
+            (State::Reseeded, "passed under other seeds and should be renewed"),
+        ];
+        let others = others.into_iter().filter(|(state, _)| number(*state) > 0);
+        let others: String = others.map(|(state, words)| format!(", {} {words}", number(state))).collect();
+        writeln!(
+            out,
+            "{} artifacts, {} with an unexpected result{others}",
+            states.len(),
+            number(State::Wrong)
+        )?;
     }
-    if skipped > 0 {
+    if let skipped @ 1.. = entries.len() - states.len() {
         return Err(super::interrupt::interrupted(&format!(
             "{skipped} of {} artifacts were not replayed",
             entries.len()
         )));
     }
-    Ok(u8::from(wrong > 0))
+    Ok(Verdict::worst_exit_code(states.iter().map(|state| match state {
+        State::Ok | State::Reseeded | State::Open => Verdict::Pass,
+        State::Undecided => Verdict::Undecided,
+        State::Wrong => Verdict::Fail,
+    })))
+}
+
+/// The result of one artifact.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Ok,
+    /// Its faults have drifted, but it has passed under other seeds.
+    Reseeded,
+    Open,
+    Undecided,
+    Wrong,
+}
+
+impl State {
+    fn word(self) -> &'static str {
+        match self {
+            Self::Ok | Self::Reseeded => "ok",
+            Self::Open => "open",
+            Self::Undecided => "undecided",
+            Self::Wrong => "wrong",
+        }
+    }
+}
+
+/// Runs an artifact, and explains any result but a plain pass.
+fn check(
+    entry: &corpus::Entry,
+    simulate: Simulate,
+    stop: &Arc<AtomicBool>,
+) -> Result<(State, Option<String>), Failure> {
+    let doubts = match entry.run(simulate)? {
+        Err(why) => return Ok((State::Wrong, Some(why))),
+        Ok(_) if entry.is_open() => return Ok((State::Open, None)),
+        Ok(outcome) => entry.doubts(&outcome).join(", "),
+    };
+    if doubts.is_empty() || !entry.must_pass() {
+        return Ok((State::Ok, Some(doubts).filter(|it| !it.is_empty())));
+    }
+    let (artifact, request) = (&entry.artifact, entry.artifact.request()?);
+    let search = Search { checks_fix: true, seeds: None, jobs: 1, stop: stop.clone() };
+    let report = search.run_cluster(
+        recurrence::variants(OTHER_SEEDS, &FIX_MOMENTS),
+        artifact.foreign(),
+        |variant| {
+            Ok(recurrence::trial(
+                artifact,
+                variant,
+                &recurrence::run(simulate, &request, variant, &RunOptions::default())?,
+            ))
+        },
+    )?;
+    let has_failed = report.runs.iter().any(|trial| [Ending::Recurs, Ending::Other].contains(&trial.ending));
+    let facts = report.facts(&crate::fuzz::replay_command(&entry.path), &[]);
+    let told = |labels: &[&str]| {
+        let facts = facts.iter().filter(|(label, _)| labels.contains(label));
+        Vec::from_iter(facts.map(|(label, text)| format!("{label}: {text}"))).join("; ")
+    };
+    let renew = "`corpus renew` records it again";
+    Ok(match report.bug {
+        _ if has_failed => (State::Wrong, Some(told(&["violation", "other violation", "reproduce"]))),
+        Conclusion::Absent => {
+            (State::Reseeded, Some(format!("only under other seeds, because {doubts}; {renew}")))
+        }
+        _ => (
+            State::Undecided,
+            Some(format!(
+                "{doubts}; under other seeds it {}; {renew}",
+                told(&["recurs in"]).replacen(':', "", 1)
+            )),
+        ),
+    })
 }
 
 impl Arguments {

@@ -12,7 +12,7 @@ use super::overrides::Overrides;
 use super::plot::{self, Plot};
 use super::premises::Premises;
 use super::records::check_output;
-use crate::artifact::finding::{AnyArtifact, Finding};
+use crate::artifact::any::{AnyArtifact, StepArtifact};
 use crate::explain::{self, Drawing};
 use crate::runner::Simulate;
 
@@ -101,7 +101,7 @@ fn explain_seed(
 fn explain_artifact(arguments: &Arguments, simulate: Simulate, out: &mut impl Write) -> Result<u8, Failure> {
     let artifact = match AnyArtifact::read(&arguments.artifact)? {
         AnyArtifact::Cluster(artifact) => artifact,
-        AnyArtifact::Finding(finding) => return explain_finding(arguments, &finding, out),
+        AnyArtifact::Steps(finding) => return explain_finding(arguments, &finding, out),
     };
     let request = super::request_of(&arguments.artifact, &artifact)?;
     check_output(&arguments.html, &arguments.artifact)?;
@@ -111,17 +111,25 @@ fn explain_artifact(arguments: &Arguments, simulate: Simulate, out: &mut impl Wr
     write(arguments, &drawing, &[], &plot, out)
 }
 
-fn explain_finding(arguments: &Arguments, finding: &Finding, out: &mut impl Write) -> Result<u8, Failure> {
+fn explain_finding(
+    arguments: &Arguments,
+    finding: &StepArtifact,
+    out: &mut impl Write,
+) -> Result<u8, Failure> {
     if arguments.plot.is_requested() {
         let path = arguments.artifact.display();
         return Err(Failure::usage(format!("{path}: --seeds applies only to simulated clusters; omit it")));
     }
-    let mutants = super::finding::mutants_of(&arguments.artifact, finding)?;
+    let mutants = eraft_sim_schedulers::replay::mutants_of(&arguments.artifact, finding)?;
     check_output(&arguments.html, &arguments.artifact)?;
     let replay = finding.counterexample.replay(mutants);
     let (page, messages) = explain::finding::timeline(finding, &replay, &arguments.artifact);
-    let drawing =
-        Drawing { page, messages, operations: 0, is_same: super::finding::is_same(finding, &replay) };
+    let drawing = Drawing {
+        page,
+        messages,
+        operations: 0,
+        is_same: eraft_sim_schedulers::replay::is_same(finding, &replay),
+    };
     write(arguments, &drawing, &explain::finding::listing(&replay), &Plot::default(), out)
 }
 

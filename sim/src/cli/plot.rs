@@ -6,14 +6,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
+use eraft_sim_schedulers::recurrence::{
+    Ending, Trial, Variant, interrupted_fact, parse_seeds, reseeded_fact,
+};
 use eraft_testbed_core::timeline::Trials;
 use serde_json::json;
 
 use super::Failure;
-use super::recurrence::{check_moments, interrupted_fact, parse_millis, parse_seeds, reseeded_fact};
+use super::recurrence::{check_moments, parse_millis};
 use crate::artifact::{Artifact, RunRequest};
 use crate::parallel;
-use crate::recurrence::{Ending, Trial, Variant};
+use crate::recurrence;
 use crate::runner::{RunOptions, Simulate};
 
 /// Without `--from`, the moments divide the run into this many equal parts.
@@ -72,8 +75,8 @@ impl Options {
             }
             let (seed, from_ms) = runs[place];
             let variant = Variant { seed: Some(seed), from_ms: Some(from_ms) };
-            let outcome = variant.run(simulate, request, &RunOptions::default());
-            Some(outcome.map(|outcome| Trial::of_cluster(artifact, variant, &outcome)))
+            let outcome = recurrence::run(simulate, request, variant, &RunOptions::default());
+            Some(outcome.map(|outcome| recurrence::trial(artifact, variant, &outcome)))
         });
         let mut plot = Plot { is_interrupted: trials.iter().any(Option::is_none), ..Plot::default() };
         for ((_, from_ms), trial) in runs.iter().zip(trials) {

@@ -1,33 +1,24 @@
 //! `replay --seeds` and `replay --check-fix`, which run an artifact's plan under many seeds.
 
-use std::collections::BTreeSet;
 use std::io::Write;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use clap::Args;
-use eraft_testbed_core::seeds::Seeds;
-use serde::Serialize;
+use eraft_sim_schedulers::recurrence::{Conclusion, Report, Search, parse_seeds};
 
 use super::Failure;
 use super::output::{self, Output};
 use super::records::Records;
 use super::until::Until;
 use crate::artifact::Artifact;
-use crate::artifact::finding::{AnyArtifact, Finding};
+use crate::artifact::any::AnyArtifact;
 use crate::fuzz::replay_command;
-use crate::parallel;
-use crate::plural::count;
-use crate::recurrence::{Conclusion, Ending, Trial, Variant};
+use crate::recurrence::{self, FIX_MOMENTS};
 use crate::runner::{RunOptions, Simulate};
 
-/// The seeds of `--check-fix` without `--seeds`. A scheduler's seeds are cheap, and share nothing with the recorded steps.
+/// The seeds of `--check-fix` without `--seeds`.
 const CLUSTER_SEEDS: Range<u64> = 0..200;
-const SCHEDULER_SEEDS: Range<u64> = 0..1_000;
-/// The results of all seeds are kept in memory.
-const SEEDS_MAX: u64 = 1_000_000;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Other seeds")]
@@ -51,69 +42,51 @@ pub(super) fn parse_millis(text: &str) -> Result<u64, String> {
     Until::parse(text).map(Until::millis)
 }
 
-/// Reads a range of seeds that has an end.
-pub(super) fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
-    let Seeds { first, end, .. } = text.parse::<Seeds>().map_err(|error| error.to_string())?;
-    match end {
-        Some(end) if end - first <= SEEDS_MAX => Ok(first..end),
-        _ => Err(format!("`{text}` has more than {SEEDS_MAX} seeds; use a range such as 0..100")),
-    }
-}
-
-/// What `-o json` prints.
-#[derive(Debug, Serialize)]
-struct Report {
-    bug: Conclusion,
-    /// The parts of the plan that this build does not know.
-    unmatched: Vec<String>,
-    runs: Vec<Trial>,
-    /// Whether Ctrl-C or SIGTERM has ended the command before all runs.
-    interrupted: bool,
-}
-
-impl Report {
-    fn new((runs, interrupted): (Vec<Trial>, bool), unmatched: Vec<String>) -> Self {
-        Self {
-            bug: Conclusion::of(&runs, unmatched.is_empty() && !interrupted),
-            unmatched,
-            runs,
-            interrupted,
-        }
-    }
-}
-
 impl Options {
     pub(super) fn is_requested(&self) -> bool {
         self.check_fix || self.seeds.is_some()
     }
 
+    /// `artifact` comes from `path`, and `changes` are the options that have changed it.
     pub(super) fn execute(
         &self,
-        path: &Path,
+        (path, artifact, changes): (&Path, Result<AnyArtifact, Failure>, &str),
         records: &Records,
         simulate: Simulate,
         output: Output,
         out: &mut impl Write,
     ) -> Result<u8, Failure> {
-        let report = match AnyArtifact::read(path) {
-            Ok(AnyArtifact::Cluster(artifact)) => self.run_cluster(path, &artifact, records, simulate),
-            Ok(AnyArtifact::Finding(finding)) => self.run_finding(path, &finding, records),
-            Err(error) => Err(error.into()),
+        let search = Search {
+            checks_fix: self.check_fix,
+            seeds: self.seeds.clone(),
+            jobs: super::jobs(self.jobs),
+            stop: Default::default(),
         };
-        // With the usual exit codes, `git bisect run` would blame a commit that cannot run the artifact.
-        let report = report.map_err(|failure| match self.check_fix {
-            true => Failure { code: Conclusion::Unknown.exit_code(), ..failure },
-            false => failure,
-        })?;
+        super::end_on_interrupt(&search.stop)?;
+        let report = artifact.and_then(|artifact| match artifact {
+            AnyArtifact::Cluster(artifact) => self.run_cluster(&search, path, &artifact, records, simulate),
+            AnyArtifact::Steps(_) if !self.from.is_empty() || records.is_requested() => {
+                Err(Failure::usage(format!(
+                    "{}: --from, --trace and --history apply only to simulated clusters; omit them",
+                    path.display()
+                )))
+            }
+            AnyArtifact::Steps(artifact) => search.run_steps(path, &artifact),
+        });
+        let report =
+            report.map_err(|failure| if self.check_fix { Conclusion::unknown(failure) } else { failure })?;
         match output {
             Output::Json => output::json(out, &report)?,
-            Output::Table | Output::Plain => output::facts(out, &self.facts(path, &report))?,
+            Output::Table | Output::Plain => {
+                output::facts(out, &report.facts(&(replay_command(path) + changes), &self.from))?
+            }
         }
         Ok(report.bug.exit_code())
     }
 
     fn run_cluster(
         &self,
+        search: &Search,
         path: &Path,
         artifact: &Artifact,
         records: &Records,
@@ -122,14 +95,11 @@ impl Options {
         let request = super::request_of(path, artifact)?;
         check_moments(&self.from, artifact)?;
         let moments: Vec<Option<u64>> = match &self.from[..] {
-            // Some failures need the recorded targets and calls, and others need new ones once the code has changed.
-            [] if self.check_fix => vec![None, Some(0)],
+            [] if self.check_fix => FIX_MOMENTS.into(),
             [] => vec![None],
             moments => moments.iter().copied().map(Some).collect(),
         };
-        let seeds = self.seeds.clone().unwrap_or(CLUSTER_SEEDS).map(Some);
-        let variants: Vec<Variant> =
-            seeds.flat_map(|seed| moments.iter().map(move |&from_ms| Variant { seed, from_ms })).collect();
+        let variants = recurrence::variants(self.seeds.clone().unwrap_or(CLUSTER_SEEDS), &moments);
         if records.is_requested() && variants.len() > 1 {
             return Err(Failure::usage(
                 "--trace and --history record a single run; pass one seed, such as --seeds 7, and at most one time",
@@ -137,110 +107,12 @@ impl Options {
         }
         records.check(path)?;
         let options = RunOptions { trace: records.trace.clone(), ..RunOptions::default() };
-        let runs = self.run_all(variants, |variant| {
-            let outcome = variant.run(simulate, &request, &options)?;
+        search.run_cluster(variants, artifact.foreign(), |variant| {
+            let outcome = recurrence::run(simulate, &request, variant, &options)?;
             records.write_history(&outcome)?;
-            Ok(Trial::of_cluster(artifact, variant, &outcome))
-        })?;
-        Ok(Report::new(runs, artifact.foreign()))
+            Ok(recurrence::trial(artifact, variant, &outcome))
+        })
     }
-
-    fn run_finding(&self, path: &Path, finding: &Finding, records: &Records) -> Result<Report, Failure> {
-        let refused = |why: &str| Failure::usage(format!("{}: {why}", path.display()));
-        if !self.from.is_empty() || records.is_requested() {
-            return Err(refused("--from, --trace and --history apply only to simulated clusters; omit them"));
-        }
-        let seeds = match finding.seed {
-            Some(_) => self.seeds.clone().unwrap_or(SCHEDULER_SEEDS),
-            None if self.seeds.is_some() => return Err(refused("a model has no seeds; omit --seeds")),
-            None => Range::default(),
-        };
-        let original_seed = finding.seed.filter(|_| self.check_fix);
-        let variants =
-            original_seed.into_iter().chain(seeds).map(|seed| Variant { seed: Some(seed), from_ms: None });
-        let mutants = super::finding::mutants_of(path, finding)?;
-        let runs =
-            self.run_all(variants.collect(), |variant| Ok(Trial::of_finding(finding, variant, mutants)))?;
-        Ok(Report::new(runs, Vec::new()))
-    }
-
-    /// Runs the variants. `--check-fix` begins with the recorded run and ends at the first recurrence, for any number of jobs.
-    /// Also returns whether a signal has interrupted the runs.
-    fn run_all(
-        &self,
-        mut variants: Vec<Variant>,
-        run: impl Fn(Variant) -> Result<Trial, Failure> + Sync,
-    ) -> Result<(Vec<Trial>, bool), Failure> {
-        let stop = Arc::<AtomicBool>::default();
-        super::end_on_interrupt(&stop)?;
-        if self.check_fix {
-            variants.insert(0, Variant::default());
-        }
-        let end = AtomicUsize::new(variants.len());
-        let results = parallel::map(variants.len(), super::jobs(self.jobs), |place| {
-            let is_due = place < end.load(Ordering::Relaxed) && !stop.load(Ordering::Relaxed);
-            let result = is_due.then(|| run(variants[place]))?;
-            let continues =
-                result.as_ref().is_ok_and(|trial| !self.check_fix || trial.ending != Ending::Recurs);
-            if !continues {
-                end.fetch_min(place + 1, Ordering::Relaxed);
-            }
-            Some(result)
-        });
-        let due = end.into_inner();
-        let trials: Vec<Trial> = results.into_iter().take(due).flatten().collect::<Result<_, _>>()?;
-        let is_interrupted = trials.len() < due;
-        Ok((trials, is_interrupted))
-    }
-
-    fn facts(&self, path: &Path, report: &Report) -> Vec<(&'static str, String)> {
-        let mut facts = Vec::new();
-        if self.from.is_empty() {
-            facts.push(("recurs in", share(report.runs.iter())));
-        }
-        for &from_ms in &self.from {
-            let runs = report.runs.iter().filter(|trial| trial.variant.from_ms == Some(from_ms));
-            facts.push(reseeded_fact(from_ms, runs));
-        }
-        for (name, ending) in [("violation", Ending::Recurs), ("other violation", Ending::Other)] {
-            let first = report.runs.iter().find(|trial| trial.ending == ending);
-            if let Some(Trial { variant, violation: Some(violation), .. }) = first {
-                facts.push((name, format!("{}: {}", violation.oracle, violation.message)));
-                facts.push(("reproduce", command(path, *variant)));
-            }
-        }
-        facts.extend(report.unmatched.iter().map(|what| ("no longer matches", what.clone())));
-        if report.interrupted {
-            facts.push(interrupted_fact());
-        }
-        // Runs that share the recorded start locate a cause, and say little about the bug if they pass.
-        if !self.from.is_empty() {
-            return facts;
-        }
-        let conclusion = match report.bug {
-            Conclusion::Present => "present",
-            Conclusion::Absent => "absent from these runs",
-            Conclusion::Unknown if report.interrupted => "unknown",
-            Conclusion::Unknown => {
-                "unknown: the failure did not recur, but runs failed otherwise or missed a part of the plan"
-            }
-        };
-        facts.push(("bug", conclusion.to_owned()));
-        if report.bug == Conclusion::Absent {
-            facts.extend(escape_note(&report.runs).map(|note| ("note", note)));
-        }
-        facts
-    }
-}
-
-/// Says how rare a failure must be to escape the seeds of `runs`: the upper end of the 95% confidence interval of its rate.
-fn escape_note(runs: &[Trial]) -> Option<String> {
-    let passed = runs.iter().filter(|trial| trial.ending == Ending::Pass);
-    let seeds = passed.filter_map(|trial| trial.variant.seed).collect::<BTreeSet<u64>>().len();
-    let percent = 100.0 * (1.0 - 0.05_f64.powf(1.0 / seeds as f64));
-    (seeds > 0).then(|| {
-        format!("a failure that recurs under fewer than {percent:.1}% of seeds can escape these runs; pass more --seeds to rule it out")
-    })
 }
 
 /// Refuses a moment after the end of the recorded run, at which a new seed would change nothing.
@@ -252,36 +124,4 @@ pub(super) fn check_moments(moments_ms: &[u64], artifact: &Artifact) -> Result<(
         ))),
         None => Ok(()),
     }
-}
-
-/// The line that follows the results of an interrupted command.
-pub(super) fn interrupted_fact() -> (&'static str, String) {
-    ("interrupted", "the remaining runs were skipped".to_owned())
-}
-
-/// The line about the runs that were reseeded at one moment.
-pub(super) fn reseeded_fact<'a>(
-    from_ms: u64,
-    runs: impl Iterator<Item = &'a Trial>,
-) -> (&'static str, String) {
-    ("reseeded at", format!("{:.3} s: recurs in {}", from_ms as f64 / 1_000.0, share(runs)))
-}
-
-/// Counts the recurrences, as in `7 of 20 runs; 1 failed otherwise`.
-fn share<'a>(runs: impl Iterator<Item = &'a Trial>) -> String {
-    let endings: Vec<Ending> = runs.map(|trial| trial.ending).collect();
-    let number = |ending| endings.iter().filter(|it| **it == ending).count();
-    let mut parts = vec![format!("{} of {}", number(Ending::Recurs), count(endings.len() as u64, "run"))];
-    for (ending, words) in [(Ending::Other, "failed otherwise"), (Ending::Vacuous, "missed a fault or step")]
-    {
-        parts.extend((number(ending) > 0).then(|| format!("{} {words}", number(ending))));
-    }
-    parts.join("; ")
-}
-
-/// The command that repeats one variant.
-fn command(path: &Path, variant: Variant) -> String {
-    let seed = variant.seed.map(|seed| format!(" --seeds {seed}")).unwrap_or_default();
-    let from = variant.from_ms.map(|ms| format!(" --from {ms}ms")).unwrap_or_default();
-    format!("{}{seed}{from}", replay_command(path))
 }

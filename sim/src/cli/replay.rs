@@ -9,11 +9,12 @@ use eraft_sim_plan::invocation::program;
 use serde::Serialize;
 
 use super::Failure;
+use super::experiment::{self, Experiment};
 use super::output::{self, Output};
 use super::records::Records;
 use super::until::{self, Until};
-use crate::artifact::finding::AnyArtifact;
-use crate::artifact::{Artifact, RunRequest, Versions};
+use crate::artifact::any::AnyArtifact;
+use crate::artifact::{Artifact, RunRequest, Versions, shell_word};
 use crate::comparison::{Difference, Told};
 use crate::explain::state::State;
 use crate::fuzz::{Line, replay_command};
@@ -26,11 +27,14 @@ use crate::trace::{Reader, TRACE_VERSION};
     after_help = "Exits with 0 if the digest and the violation match the artifact, and with 1 otherwise. With \
                   --until, only the events up to that time are compared.\n\n\
                   With --check-fix or --seeds, exits with 1 if the failure recurs, with 0 if it does not, and with 125 \
-                  if the runs cannot tell, as `git bisect run` expects.\n\nExamples:\n  \
+                  if the runs cannot tell, as `git bisect run` expects.\n\n\
+                  With --set, --skip, --no-premises or --mutant, the run is a new one, and the exit code is its verdict.\n\nExamples:\n  \
                         cargo sim replay artifacts/kv-17-raft-election-safety.json\n  \
                         cargo sim replay FILE --until 12.5s --trace run.trace\n  \
                         cargo sim replay FILE --check-fix\n  \
-                        cargo sim replay FILE --seeds 0..20 --from 0s,1s,2s"
+                        cargo sim replay FILE --seeds 0..20 --from 0s,1s,2s\n  \
+                        cargo sim replay FILE --no-premises --set faults.0.duration_ms=5000\n  \
+                        cargo sim replay FILE --scenario mine.toml"
 )]
 pub(super) struct Arguments {
     /// The artifact: the JSON file that a failing run wrote.
@@ -45,6 +49,8 @@ pub(super) struct Arguments {
     output: Option<Output>,
     #[command(flatten)]
     other_seeds: super::recurrence::Options,
+    #[command(flatten)]
+    experiment: Experiment,
 }
 
 /// What a replay found.
@@ -78,30 +84,45 @@ pub(super) fn execute(
     simulate: Simulate,
     out: &mut impl Write,
 ) -> Result<u8, Failure> {
+    let Arguments { artifact: path, experiment, .. } = arguments;
+    let output = Output::or_default(arguments.output);
     if arguments.other_seeds.is_requested() {
-        let output = Output::or_default(arguments.output);
-        return arguments.other_seeds.execute(&arguments.artifact, &arguments.records, simulate, output, out);
+        let subject = (&**path, experiment.read(path), &*experiment.flags());
+        return arguments.other_seeds.execute(subject, &arguments.records, simulate, output, out);
     }
-    let artifact = match AnyArtifact::read(&arguments.artifact)? {
+    let artifact = match experiment.read(path)? {
         AnyArtifact::Cluster(artifact) => artifact,
-        AnyArtifact::Finding(_) if arguments.until.is_some() || arguments.records.is_requested() => {
+        AnyArtifact::Steps(_) if arguments.until.is_some() || arguments.records.is_requested() => {
             return Err(Failure::usage(format!(
                 "{}: --until, --trace and --history apply only to simulated clusters; `cargo sim explain` lists the \
                  steps of this artifact",
                 arguments.artifact.display()
             )));
         }
-        AnyArtifact::Finding(finding) => {
-            return super::finding::replay(
-                &arguments.artifact,
-                &finding,
-                Output::or_default(arguments.output),
-                out,
-            );
+        AnyArtifact::Steps(finding) => {
+            let (code, verdict) = eraft_sim_schedulers::replay::replay(path, &finding, output, out)?;
+            return Ok(if experiment.changes_run() { verdict.exit_code() } else { code });
         }
     };
-    let request = super::request_of(&arguments.artifact, &artifact)?;
-    arguments.records.check(&arguments.artifact)?;
+    if let Some(file) = &experiment.scenario {
+        experiment::write_scenario(&artifact, path, file)?;
+        let mutant = artifact.mutant.iter().map(|id| format!(" --mutant {id}")).collect::<String>();
+        let command = format!("{} fuzz {}{mutant}", program(), shell_word(&file.to_string_lossy()));
+        let facts = [("scenario", file.display().to_string()), ("fuzz", command)];
+        match output {
+            Output::Json => output::json(out, &std::collections::BTreeMap::from(facts))?,
+            Output::Table | Output::Plain => output::facts(out, &facts)?,
+        }
+        return Ok(0);
+    }
+    let request = super::request_of(path, &artifact)?;
+    arguments.records.check(path)?;
+    if experiment.changes_run() {
+        let Arguments { until, records, .. } = arguments;
+        let run =
+            super::run::Single { until: *until, records, directory: &experiment.out, details: false, output };
+        return run.execute(&request, replay_command(path) + &experiment.flags(), simulate, out);
+    }
     let trace = arguments.records.trace.clone();
     let options = RunOptions { trace, until_ms: arguments.until.map(Until::millis), ..RunOptions::default() };
     let outcome = runner::run(simulate, &request, &options)?;
@@ -143,7 +164,7 @@ pub(super) fn execute(
         run: Line::new(&request, &outcome),
         state: arguments.until.map(|until| until.state(simulate, &request)).transpose()?,
     };
-    match Output::or_default(arguments.output) {
+    match output {
         Output::Json => {
             let mut value =
                 serde_json::to_value(&report).map_err(|error| Failure::internal(error.to_string()))?;

@@ -61,32 +61,59 @@ pub(super) fn execute(
     arguments.records.check(&arguments.scenario)?;
     let source = arguments.overrides.read(&arguments.scenario)?.within(arguments.premises.scope());
     let request = source.request(arguments.seed, arguments.mutant.as_deref());
-    let until_ms = arguments.until.map(Until::millis);
-    let options = RunOptions { trace: arguments.records.trace.clone(), until_ms, ..RunOptions::default() };
-    let outcome = runner::run(simulate, &request, &options)?;
-    arguments.records.write_history(&outcome)?;
-    let state = arguments.until.map(|until| until.state(simulate, &request)).transpose()?;
-    if let Some(state) = state.as_ref().filter(|_| !outcome.is_complete && outcome.violation.is_none()) {
-        return until::print_stopped(out, Output::or_default(arguments.output), outcome.sim_seconds, state);
-    }
-    let not_shown = unfired_faults(&request, &outcome);
-    let line = Line { not_shown, ..Line::with_artifact(&request, &outcome, &arguments.out) };
-    match Output::or_default(arguments.output) {
-        Output::Json => output::json(out, &WithState { report: &line, state: state.as_ref() })?,
-        Output::Table | Output::Plain => {
-            output::facts(out, &facts(&line, arguments.details))?;
-            let silent: Vec<&str> = request.plan.silent(&outcome.judged).collect();
-            if line.verdict == Verdict::Pass && !silent.is_empty() {
-                let coverage = format!(
-                    "this seed had no events for {}; a campaign of {VACUITY_RUNS_MIN} seeds must have some",
-                    silent.join(", ")
-                );
-                output::facts(out, &[("coverage", coverage)])?;
-            }
-            until::print(out, state.as_ref())?;
+    let Arguments { until, records, details, .. } = arguments;
+    let output = Output::or_default(arguments.output);
+    let run = Single { until: *until, records, directory: &arguments.out, details: *details, output };
+    run.execute(&request, request.command(), simulate, out)
+}
+
+/// How a single run is made and reported.
+pub(super) struct Single<'a> {
+    pub until: Option<Until>,
+    pub records: &'a Records,
+    /// The directory for its artifact.
+    pub directory: &'a std::path::Path,
+    pub details: bool,
+    pub output: Output,
+}
+
+impl Single<'_> {
+    /// `again` is the command that repeats the run.
+    pub fn execute(
+        &self,
+        request: &RunRequest,
+        again: String,
+        simulate: Simulate,
+        out: &mut impl Write,
+    ) -> Result<u8, Failure> {
+        let until_ms = self.until.map(Until::millis);
+        let options = RunOptions { trace: self.records.trace.clone(), until_ms, ..RunOptions::default() };
+        let outcome = runner::run(simulate, request, &options)?;
+        self.records.write_history(&outcome)?;
+        let state = self.until.map(|until| until.state(simulate, request)).transpose()?;
+        if let Some(state) = state.as_ref().filter(|_| !outcome.is_complete && outcome.violation.is_none()) {
+            return until::print_stopped(out, self.output, outcome.sim_seconds, state);
         }
+        let not_shown = unfired_faults(request, &outcome);
+        let line = Line::with_artifact(request, &outcome, self.directory);
+        let line = Line { not_shown, again: line.again.as_ref().map(|_| again), ..line };
+        match self.output {
+            Output::Json => output::json(out, &WithState { report: &line, state: state.as_ref() })?,
+            Output::Table | Output::Plain => {
+                output::facts(out, &facts(&line, self.details))?;
+                let silent: Vec<&str> = request.plan.silent(&outcome.judged).collect();
+                if line.verdict == Verdict::Pass && !silent.is_empty() {
+                    let coverage = format!(
+                        "this seed had no events for {}; a campaign of {VACUITY_RUNS_MIN} seeds must have some",
+                        silent.join(", ")
+                    );
+                    output::facts(out, &[("coverage", coverage)])?;
+                }
+                until::print(out, state.as_ref())?;
+            }
+        }
+        Ok(line.verdict.exit_code())
     }
-    Ok(line.verdict.exit_code())
 }
 
 /// Describes the faults of a vacuous run that never fired.

@@ -16,7 +16,7 @@ use serde::Serialize;
 use super::Failure;
 use super::output::{self, Output};
 use super::records::check_writable;
-use crate::artifact::finding::{AnyArtifact, Finding};
+use crate::artifact::any::{AnyArtifact, StepArtifact};
 use crate::artifact::{Artifact, Versions};
 use crate::explain;
 use crate::fuzz::replay_command;
@@ -137,7 +137,7 @@ pub(super) fn execute(
     }
     let artifact = match artifact {
         AnyArtifact::Cluster(artifact) => artifact,
-        AnyArtifact::Finding(finding) => return shrink_finding(arguments, &finding, out),
+        AnyArtifact::Steps(finding) => return shrink_finding(arguments, &finding, out),
     };
     let request = super::request_of(&arguments.artifact, &artifact)?;
     let file = arguments.artifact.display();
@@ -221,8 +221,12 @@ fn current_wording(
     Ok(rerun()?.filter(|found| found.oracle == recorded.oracle).unwrap_or_else(|| recorded.clone()))
 }
 
-fn shrink_finding(arguments: &Arguments, finding: &Finding, out: &mut impl Write) -> Result<u8, Failure> {
-    let mutants = super::finding::mutants_of(&arguments.artifact, finding)?;
+fn shrink_finding(
+    arguments: &Arguments,
+    finding: &StepArtifact,
+    out: &mut impl Write,
+) -> Result<u8, Failure> {
+    let mutants = eraft_sim_schedulers::replay::mutants_of(&arguments.artifact, finding)?;
     let path = arguments.out.clone().unwrap_or_else(|| beside(&arguments.artifact));
     check_writable(&path)?;
     let (begun, runs_max) = (Instant::now(), arguments.runs_max.unwrap_or(FINDING_RUNS_MAX));
@@ -247,7 +251,7 @@ fn shrink_finding(arguments: &Arguments, finding: &Finding, out: &mut impl Write
         Failure { code: 1, message }
     })?;
     let (mut smaller, replay) =
-        Finding::new(shrunk.counterexample, finding.seed, finding.mutant.clone(), mutants).ok_or_else(
+        StepArtifact::new(shrunk.counterexample, finding.seed, finding.mutant.clone(), mutants).ok_or_else(
             || Failure::internal(format!("{file}: the shrunk steps do not reproduce the violation")),
         )?;
     let (before, after) = (finding.counterexample.steps(), smaller.counterexample.steps());

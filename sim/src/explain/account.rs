@@ -33,6 +33,7 @@ const LOG_LINES_MAX: usize = 20;
 const DEBUG_LINES_MAX: usize = 10;
 const CHANGES_MAX: usize = 12;
 const MESSAGES_MAX: usize = 14;
+const CONFLICTS_MAX: usize = 2;
 /// The limit for calls if the violation names neither a client nor a key.
 const UNRELATED_CALLS_MAX: usize = 6;
 /// This many of the last lines about each offending client's calls are always listed: the start and the end of one call.
@@ -75,6 +76,8 @@ struct Failure<'a> {
     stall: Option<Occurrence>,
     /// The operation with an impossible result, and a failed write whose value it has read.
     disputed: Vec<&'a Asked>,
+    /// The operations that contradict its result.
+    conflicting: Vec<&'a Asked>,
     /// The time of the first wrong event.
     focus: u64,
     /// Later events cannot have caused the violation.
@@ -97,7 +100,9 @@ impl<'a> Failure<'a> {
         let until = subjects.until().min(scene.end).min(ends.unwrap_or(u64::MAX));
         let stall = stall.map(Stall::occurrence);
         let focus = stall.as_ref().map_or(until.saturating_add(1), |stall| stall.at_us);
-        Self { scene, oracle, subjects, stall, disputed, focus, until }
+        let conflicting = operations.iter().filter(|it| it.role == Some(Role::Conflict) && it.is_judged);
+        let conflicting = conflicting.rev().take(CONFLICTS_MAX).collect();
+        Self { scene, oracle, subjects, stall, disputed, conflicting, focus, until }
     }
 
     fn events(&self, Log { calls, actions, lines, details }: Log, hits: &[Hit]) -> Vec<Occurrence> {
@@ -216,7 +221,7 @@ impl<'a> Failure<'a> {
         events
     }
 
-    /// The messages of the disputed operations, or else of the named clients. If only keys are named, any client may have used them.
+    /// The messages of the disputed and the conflicting operations, or else of the named clients. If only keys are named, any client may have used them.
     fn attempts(&self) -> Vec<Occurrence> {
         let Diagnosis { clients, keys, .. } = self.subjects.diagnosis;
         if self.disputed.is_empty() {
@@ -247,7 +252,19 @@ impl<'a> Failure<'a> {
             events.push(Occurrence { at_us: end, text });
             events
         };
-        self.disputed.iter().flat_map(of_operation).collect()
+        let of_conflict = |operation: &&Asked| {
+            let client = self.scene.lanes.word(operation.lane);
+            let attempts =
+                calls::attempts(self.scene, operation.begin..=operation.end.unwrap_or(self.until), |name| {
+                    name == client
+                });
+            self.latest(attempts, ATTEMPTS_MAX / 2, &format!("requests and replies of {client}"))
+        };
+        self.disputed
+            .iter()
+            .flat_map(of_operation)
+            .chain(self.conflicting.iter().flat_map(of_conflict))
+            .collect()
     }
 
     /// Snapshot transfers and the requests of nodes. Raft's messages are listed during a stall, or if a node has broken a rule.
@@ -327,7 +344,8 @@ fn node_events(scene: &Scene, subjects: &Subjects<'_>, hits: &[Hit]) -> Vec<Occu
     });
     for (lane, samples) in &scene.states {
         let node = scene.lanes.word(*lane);
-        let is_start = |it: &&Happening| it.lane == *lane && scene.kinds.word(it.kind) == "opened";
+        let is_start =
+            |it: &&Happening| it.lane == *lane && matches!(scene.kinds.word(it.kind), "up" | "opened");
         let starts: BTreeSet<u64> = scene.happenings.iter().filter(is_start).map(|it| it.at).collect();
         let mut before = None;
         for (at_us, state) in samples {

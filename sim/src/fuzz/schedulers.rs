@@ -15,7 +15,7 @@ use eraft_testbed_core::campaign::DETERMINISM;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Campaign, Findings, Finished, Line, Run};
-use crate::artifact::finding::Finding;
+use crate::artifact::any::StepArtifact;
 use crate::core::Options;
 use crate::outcome::{Verdict, Violation};
 use crate::runner::{self, RunError};
@@ -109,7 +109,7 @@ impl Batches {
         Ok(Box::new(move |findings: &Findings, out: &Path| {
             if let Some(found) = batch.violation.filter(|_| findings.wants_artifact(&line)) {
                 let counterexample = Counterexample::of_seed(self.scheduler, found.seed, mutants, scope);
-                match Finding::save(counterexample, Some(found.seed), mutant, mutants, out) {
+                match StepArtifact::save(counterexample, Some(found.seed), mutant, mutants, out) {
                     Ok((path, _)) => line.artifact = Some(path),
                     Err(why) => line.artifact_error = Some(why),
                 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::course::{Fired, Recovery};
 use crate::outcome::Measurements;
 use crate::outcome::{Outcome, Verdict};
-use crate::scenario::{ActionKind, Target};
+use crate::scenario::{ActionKind, Catalogue, Target};
 use crate::schedule::{FaultEvent, Plan};
 
 /// The faults that replace the ordinary client with one that is made to test an interface.
@@ -37,7 +37,7 @@ pub(super) struct Warnings {
 
 /// Whether the scenario's author has chosen the time of `fault`, and it disturbs the cluster.
 fn is_timed(fault: &FaultEvent) -> bool {
-    !fault.is_random() && fault.kind() != ActionKind::ClientIdle && !TESTING_CLIENTS.contains(&fault.kind())
+    !fault.is_random() && fault.kind().catalogue() != Catalogue::Workload
 }
 
 /// Whether the plan enables faults, and none had an effect.

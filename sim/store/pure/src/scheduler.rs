@@ -100,6 +100,15 @@ impl Scheduler {
         }
     }
 
+    /// The number of schedules behind a quick verdict. Each takes a few CPU seconds.
+    pub fn quick_schedules(self) -> u64 {
+        match self {
+            Self::Raft => 6_000,
+            Self::Shard => 400,
+            Self::Transactions => 3_000,
+        }
+    }
+
     /// Runs one seed as a search does.
     pub(crate) fn run_seed(self, seed: u64, mutants: Mutants, scope: Scope) -> Option<Violation> {
         let options = Options { mutants, ..Options::default() };

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use eraft_base::untrusted;
 use eraft_sim_schedulers::verdict::{Arguments, execute};
+use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::output::Stream;
 
 fn main() -> ExitCode {
@@ -15,7 +16,8 @@ fn main() -> ExitCode {
             return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
         }
     };
-    match execute(&arguments, &mut Stream(std::io::stdout().lock())) {
+    let started = eraft_sim_pure::watchdog::start().map_err(Failure::usage);
+    match started.and_then(|()| execute(&arguments, &mut Stream(std::io::stdout().lock()))) {
         Ok(code) => ExitCode::from(code),
         Err(failure) => {
             eprintln!("schedulers: {}", untrusted::message(&failure.message));

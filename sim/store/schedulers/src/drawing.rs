@@ -11,7 +11,7 @@ use eraft_sim_pure::timeline::page::Content;
 use eraft_sim_pure::timeline::replicas::{Recorder, replicas_of};
 use eraft_testbed_core::timeline::{About, IN_FLIGHT, Replicas, Scene};
 
-use crate::finding::Finding;
+use crate::artifact::StepArtifact;
 
 /// The number of steps that are listed from each end of the fault-free final phase, which may have thousands.
 const SETTLING_SHOWN: usize = 12;
@@ -50,7 +50,7 @@ fn sentences(replay: &Replay, prefix: fn(Option<u64>) -> String) -> Vec<String> 
 }
 
 /// Returns the HTML page and the number of messages on it. `file` is the artifact's path.
-pub fn timeline(finding: &Finding, replay: &Replay, file: &Path) -> (String, usize) {
+pub fn timeline(finding: &StepArtifact, replay: &Replay, file: &Path) -> (String, usize) {
     let scene = scene(replay);
     let mut story =
         sentences(replay, |number| number.map(|number| format!("Step {number}: ")).unwrap_or_default());

@@ -1,5 +1,7 @@
 //! Looks up the mutant of `--mutant`.
 
+use std::path::Path;
+
 use eraft_base::mutants::{CATALOGUE, Layer, Mutant};
 use eraft_sim_pure::invocation::program;
 use eraft_sim_pure::scheduler::Scheduler;
@@ -24,6 +26,16 @@ pub fn mutant(asked: Option<&str>) -> Result<Option<&'static Mutant>, Failure> {
             hint = format!("; `{} list` shows all mutants", program());
         }
         Failure::usage(format!("unknown mutant `{asked}`{hint}"))
+    })
+}
+
+/// Looks up the mutant of the artifact at `path`.
+pub fn mutant_of(path: &Path, id: Option<&str>) -> Result<Option<&'static Mutant>, Failure> {
+    mutant(id).map_err(|_| {
+        let (file, id) = (path.display(), id.unwrap_or_default());
+        Failure::usage(format!(
+            "{file}: this build has no mutant `{id}`; use the build that wrote the artifact"
+        ))
     })
 }
 

@@ -8,7 +8,7 @@ use eraft_sim_pure::diagnosis::{Diagnosis, report};
 use eraft_sim_pure::invocation::{draw_command, replay_command, shrink_command};
 use serde::Serialize;
 
-use crate::finding::Finding;
+use crate::artifact::StepArtifact;
 
 /// The artifact of a failed `core` or `model` command, or the reason why there is none.
 #[derive(Debug, Default, Serialize)]
@@ -41,7 +41,7 @@ impl Saved {
         mutants: Mutants,
         directory: &Path,
     ) -> Self {
-        let written = Finding::save(counterexample, seed, mutant, mutants, directory);
+        let written = StepArtifact::save(counterexample, seed, mutant, mutants, directory);
         match written {
             Ok((path, finding)) => Self {
                 artifact: Some(path),

@@ -15,6 +15,7 @@
 
 mod buggify;
 mod call;
+mod export;
 pub mod fault;
 mod faults;
 mod hint;
@@ -40,6 +41,7 @@ pub use buggify::Buggify;
 pub use buggify::OF_PARKING;
 pub use buggify::catalogue as buggify_catalogue;
 pub use call::Call;
+pub use export::Exported;
 pub use fault::MessageKind;
 pub use fault::{
     Action, ActionKind, Catalogue, Direction, Impact, Profile, RotStore, Shape, Stores, Trigger,
@@ -61,7 +63,7 @@ pub use setting::{Number, Setting};
 pub use step::{Loss, Spread, Step};
 pub use steps::check_repeats;
 pub use target::{Present, Target};
-pub use text::read as read_text;
+pub use text::{advice_for_history, read as read_text};
 #[cfg_attr(
     not(madsim),
     allow(unused_imports, reason = "used only by the commands of the simulation build")

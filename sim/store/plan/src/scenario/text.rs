@@ -36,7 +36,14 @@ pub fn read(path: &Path) -> Result<String, String> {
     if text.trim_ascii().is_empty() {
         return Err(format!("{file}: the file is empty; `{} new NAME` writes one to begin with", program()));
     }
-    Ok(text)
+    advice_for_history(&text).map_or(Ok(text), |advice| Err(format!("{file}: {advice}")))
+}
+
+/// Says what to do with `text` instead, if it is the history of some clients.
+pub fn advice_for_history(text: &str) -> Option<&'static str> {
+    let header: serde_json::Value = serde_json::from_str(text.lines().next()?).ok()?;
+    (header["format"] == "eraft-history")
+        .then_some("this is a history of operations; check it with `eraft-check`")
 }
 
 /// Returns `path` with `.toml` appended, for a scenario that was named without its extension.

@@ -175,10 +175,8 @@ impl Variable {
 /// Whether `kind` is part of a scenario's workload: it starts clients or autoscalers, or changes the placement or the members.
 fn is_workload(kind: ActionKind) -> bool {
     use ActionKind as K;
-    let starts_clients =
-        [K::ClientApi, K::ClientApplication, K::ClientGateway, K::ClientTransactions, K::ClientIdle];
     kind.is_placement_change()
-        || starts_clients.contains(&kind)
+        || kind.catalogue() == super::Catalogue::Workload
         || [K::OpsMembers, K::OpsAutoscale].contains(&kind)
 }
 

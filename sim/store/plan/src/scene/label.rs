@@ -144,6 +144,11 @@ fn of_message(place: Place, message: &raft::Message) -> (u8, &'static str, Strin
             (9, "vote", format!("vote for me in term {term}, my log ends at {}{why}", last(vote)))
         }
         Some(Body::VoteReply(reply)) => (9, "vote", format!("vote {} in term {term}", word(reply.granted))),
+        Some(Body::PreVote(vote)) if term > 1 && vote.last.as_ref().is_none_or(|last| last.index == 0) => (
+            8,
+            "pre-vote",
+            format!("pre-vote for term {term} without a log, which is also how a restarted leader resigns"),
+        ),
         Some(Body::PreVote(vote)) => {
             (8, "pre-vote", format!("pre-vote for term {term}, my log ends at {}", last(vote)))
         }

@@ -198,6 +198,17 @@ impl Counterexample {
         }
     }
 
+    /// Makes replays check only the rules that are also in `other`, as far as the scheduler has a choice.
+    pub fn restrict(&mut self, other: Scope) {
+        let scope = match &mut self.0 {
+            Plan::Raft { setup, .. } => &mut setup.scope,
+            Plan::Shard { setup, .. } => &mut setup.scope,
+            Plan::Model { scope, .. } | Plan::Seed { scope, .. } => scope,
+            Plan::Store { .. } | Plan::Transactions { .. } => return,
+        };
+        *scope = scope.and(other);
+    }
+
     /// The number of steps.
     pub fn steps(&self) -> usize {
         match &self.0 {

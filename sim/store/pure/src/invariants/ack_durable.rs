@@ -1,5 +1,5 @@
-//! A follower persists entries before it acknowledges them (Raft, section 5.3). When a leader commits an entry by
-//! counting replicas, the entry is durable on a quorum; the leader counts itself only once its own write is durable
+//! A follower persists entries before it acknowledges them (Raft, section 5.3). When any node is the first to
+//! commit an entry, the entry is durable on a quorum; the leader counts itself only once its own write is durable
 //! (dissertation, section 10.2.1). A node applies only entries that are durable on its own disk.
 
 use eraft_base::types::{Index, NodeId};
@@ -79,7 +79,7 @@ impl Invariant for AckDurable {
                     );
                     return Err(step.violation(ID, "the state ran ahead of the log", message));
                 }
-                if me.has_counted() {
+                if step.decides_commit() {
                     self.judged += 1;
                     let commit = me.now.commit;
                     let prefix = me.memory.prefix_at(commit).unwrap_or_default();
@@ -87,8 +87,9 @@ impl Invariant for AckDurable {
                         |node| step.facts.nodes.get(&node).is_some_and(|facts| facts.holds(commit, prefix));
                     if !Quorums::of(raft).suffice(Decision::Commit, members_before(raft, effects), holds) {
                         let message = statement!(
-                            "leader {node} commits entry {commit} in term {term} before a majority of the voters has persisted it; it is durable on {holders}",
+                            "{role} {node} commits entry {commit} in term {term} before a majority of the voters has persisted it; it is durable on {holders}",
                             node = step.node,
+                            role = if me.has_counted() { "leader" } else { "follower" },
                             commit,
                             term = me.now.term,
                             holders = holders(step, commit, prefix)

@@ -1,12 +1,12 @@
-//! A leader commits by counting replicas only for entries of its own term (Raft, section 5.4.2 and figure 8).
+//! A node commits by counting replicas only for entries of its own term (Raft, section 5.4.2 and figure 8).
 
-use super::{Invariant, Kind, Step};
+use super::{Invariant, Step};
 use crate::diagnosis::Violation;
 use crate::statement;
 
 const ID: &str = "raft.commit_current_term";
 
-/// Checks each step in which a leader's commit index moves, including the step that elects the leader.
+/// Checks each step in which a leader's commit index moves, including the step that elects it, or another node commits first.
 #[derive(Default)]
 pub struct CommitCurrentTerm {
     judged: u64,
@@ -19,15 +19,15 @@ impl Invariant for CommitCurrentTerm {
 
     fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
         let me = step.me;
-        let moved = me.now.commit > me.before.commit;
-        if !matches!(step.kind, Kind::Stepped { .. }) || !moved || !me.now.leads {
+        if !step.decides_commit() {
             return Ok(());
         }
         self.judged += 1;
         let term = me.memory.term_at(me.now.commit);
         if term != Some(me.now.term) {
             let message = statement!(
-                "{node}, the leader of term {expected}, commits entry {index} of term {actual} by counting replicas. A leader may do that only for entries of its own term",
+                "{node}, {role} of term {expected}, commits entry {index} of term {actual} by counting replicas. A node may do that only for entries of its own term",
+                role = if me.has_counted() { "the leader" } else { "a follower" },
                 node = step.node,
                 expected = me.now.term,
                 index = me.now.commit,

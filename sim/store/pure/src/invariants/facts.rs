@@ -70,6 +70,8 @@ pub struct Reopened {
     pub hard_durable: HardState,
     /// The last entry that was certainly on disk.
     pub last_durable: Position,
+    /// The last entry that the durable state certainly covered.
+    pub state: Index,
 }
 
 /// One node.
@@ -336,7 +338,13 @@ impl NodeFacts {
             disk.write(write.base, write.truncate, &write.links, |base| ledger.prefix_of(base));
             disk_hard = write.hard;
         }
-        Reopened { hard_kept, log_kept, hard_durable: self.durable_hard, last_durable: self.durable.last() }
+        Reopened {
+            hard_kept,
+            log_kept,
+            hard_durable: self.durable_hard,
+            last_durable: self.durable.last(),
+            state: self.state,
+        }
     }
 }
 

@@ -1,5 +1,5 @@
-//! A linearizable read reflects every entry that was committed on any node before the read arrived (dissertation,
-//! section 6.4).
+//! A linearizable read reflects every entry that any leader had committed before the read arrived (dissertation,
+//! section 6.4). A follower may know of a commit sooner, but only leaders acknowledge writes.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +16,7 @@ const ID: &str = "raft.read_index";
 #[derive(Default)]
 pub struct ReadIndex {
     reads: BTreeMap<(NodeId, RequestId), Index>,
+    committed: Index,
     judged: u64,
 }
 
@@ -25,7 +26,10 @@ impl Invariant for ReadIndex {
     }
 
     fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
-        let node = step.node;
+        let (node, me, committed) = (step.node, step.me, self.committed);
+        if me.now.leads || me.before.leads {
+            self.committed = committed.max(me.now.commit);
+        }
         let (input, effects) = match step.kind {
             Kind::Stepped { input, effects, .. } => (input, effects),
             Kind::Opened { .. } => {
@@ -35,7 +39,7 @@ impl Invariant for ReadIndex {
             _ => return Ok(()),
         };
         if let Input::Read(id) = input {
-            self.reads.insert((node, *id), step.facts.ledger.before);
+            self.reads.insert((node, *id), committed);
         }
         for effect in effects {
             match effect {

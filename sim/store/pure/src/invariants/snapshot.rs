@@ -73,6 +73,15 @@ impl Invariant for Snapshot {
         };
         let base = raft.log().base().index;
         if base > state && !(step.me.state_is_bad && raft.lacks_state()) {
+            let durable = step.me.reopened.map_or(step.me.state, |reopened| reopened.state);
+            if durable >= base {
+                let message = statement!(
+                    "{node} has discarded its state up to index {expected}, which no fault had damaged; look for a consistency check that has wrongly found a difference",
+                    node = step.node,
+                    expected = durable
+                );
+                return Err(step.violation(ID, "a healthy state was discarded", message));
+            }
             let message = statement!(
                 "{node} has discarded its log up to index {actual}, but its state machine has reached only index {expected}",
                 node = step.node,

@@ -55,7 +55,7 @@ catalogue! {
         source: "Raft, figure 3",
     }
     RAFT_COMMIT_CURRENT_TERM = "raft.commit_current_term", Safety, Always {
-        about: "a leader commits by counting replicas only for entries of its own term",
+        about: "a node commits by counting replicas only for entries of its own term",
         source: "Raft, 5.4.2 and figure 8",
     }
     RAFT_VOTE_ONCE = "raft.vote_once", Safety, Always {
@@ -95,11 +95,11 @@ catalogue! {
         source: "Raft, figure 2",
     }
     RAFT_ACK_DURABLE = "raft.ack_durable", Safety, Always {
-        about: "entries are durable before a follower acknowledges them or a leader counts them toward a commit",
+        about: "entries are durable before a follower acknowledges them, and on a quorum before any node commits them",
         source: "Raft, 5.3; dissertation, 10.2.1",
     }
     RAFT_READ_INDEX = "raft.read_index", Safety, Always {
-        about: "a read reflects every entry that was committed before the read arrived",
+        about: "a read reflects every entry that a leader had committed before the read arrived",
         source: "Raft dissertation, 6.4",
     }
     RAFT_SNAPSHOT = "raft.snapshot", Safety, Always {

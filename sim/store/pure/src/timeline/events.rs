@@ -99,6 +99,11 @@ pub fn process_ended(scene: &mut Scene, at: u64, node: &str, lost_power: bool) {
 /// The process of `node` has started.
 pub fn process_started(scene: &mut Scene, at: u64, node: &str) {
     scene.happened(at, node, "up", "starts", 0, (0, 0));
+    // The process may wait for a long time before it opens its replica.
+    if let Some(mut state) = scene.last_state(node) {
+        state[ROLE] = 0;
+        scene.state(at, node, state);
+    }
     recorder(scene, at, node).iter_mut().for_each(Recorder::starting);
     scene.finish(at, &format!("{node} down"), "");
 }

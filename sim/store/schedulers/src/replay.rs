@@ -1,4 +1,4 @@
-//! The parts of the commands that handle the artifacts of the pure schedulers and the model checker.
+//! Replays the artifact of a scheduler or a model.
 
 use std::io::Write;
 use std::path::Path;
@@ -6,24 +6,25 @@ use std::path::Path;
 use eraft_base::mutants::Mutants;
 use eraft_sim_pure::counterexample::Replay;
 use eraft_sim_pure::diagnosis::{Diagnosis, report};
+use eraft_sim_pure::digest::hex;
+use eraft_sim_pure::outcome::{Verdict, Violation};
+use eraft_testbed_core::failure::Failure;
+use eraft_testbed_core::output;
+use eraft_testbed_core::plural::count;
 use serde::Serialize;
 
-use super::Failure;
-use super::output::{self, Output};
-use crate::artifact::Versions;
-use crate::artifact::finding::Finding;
-use crate::digest::hex;
-use crate::outcome::{Verdict, Violation};
-use crate::plural::count;
+use crate::artifact::StepArtifact;
+use crate::mutants::mutant_of;
+use crate::output::Output;
+use crate::versions::Versions;
 
 /// The maximum number of skipped steps that a replay lists.
 const SKIPPED_SHOWN: usize = 8;
 
 /// Returns the mutants with which the artifact at `path` was recorded.
-pub(super) fn mutants_of(path: &Path, finding: &Finding) -> Result<Mutants, Failure> {
-    super::check_mutant_of(path, finding.mutant.as_deref())?;
-    let mutant = super::mutant(finding.mutant.as_deref())?;
-    Ok(mutant.map_or_else(Mutants::default, |mutant| Mutants::with(mutant.mutant)))
+pub fn mutants_of(path: &Path, finding: &StepArtifact) -> Result<Mutants, Failure> {
+    let mutant = mutant_of(path, finding.mutant.as_deref())?;
+    Ok(mutant.map_or_else(Mutants::default, |mutant| Mutants::with(mutant.mutant)).with_knob(finding.knob))
 }
 
 /// What `replay -o json` prints.
@@ -54,17 +55,17 @@ struct Run {
 }
 
 /// Whether `replay` is identical to the run in the artifact.
-pub(super) fn is_same(finding: &Finding, replay: &Replay) -> bool {
+pub fn is_same(finding: &StepArtifact, replay: &Replay) -> bool {
     replay.digest() == finding.digest && replay.violation.as_deref() == Some(&*finding.violation)
 }
 
-/// The `replay` command.
-pub(super) fn replay(
+/// Replays the steps, and compares the result with the recorded one. Returns the exit code of that comparison, and the verdict.
+pub fn replay(
     path: &Path,
-    finding: &Finding,
+    finding: &StepArtifact,
     output: Output,
     out: &mut impl Write,
-) -> Result<u8, Failure> {
+) -> Result<(u8, Verdict), Failure> {
     let replay = finding.counterexample.replay(mutants_of(path, finding)?);
     let report = Report {
         digest_same: is_same(finding, &replay),
@@ -88,10 +89,12 @@ pub(super) fn replay(
         Output::Json => output::json(out, &report)?,
         Output::Table | Output::Plain => output::facts(out, &facts(finding, &report))?,
     }
-    Ok(u8::from(!report.digest_same))
+    // A violation may have been behind a step that was skipped.
+    let is_open = report.run.verdict == Verdict::Pass && !report.skipped.is_empty();
+    Ok((u8::from(!report.digest_same), if is_open { Verdict::Vacuous } else { report.run.verdict }))
 }
 
-fn facts(finding: &Finding, report: &Report) -> Vec<(&'static str, String)> {
+fn facts(finding: &StepArtifact, report: &Report) -> Vec<(&'static str, String)> {
     let word = |same: bool| if same { "same as in the artifact" } else { "DIFFERENT from the artifact" };
     let Report { run, skipped, .. } = report;
     let mut facts = vec![

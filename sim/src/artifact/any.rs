@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-pub(crate) use eraft_sim_schedulers::finding::Finding;
+pub(crate) use eraft_sim_schedulers::artifact::StepArtifact;
 
 use super::{Artifact, ArtifactError, Head};
 use crate::stored;
@@ -10,13 +10,15 @@ use crate::stored;
 /// An artifact of either kind.
 pub(crate) enum AnyArtifact {
     Cluster(Box<Artifact>),
-    Finding(Box<Finding>),
+    Steps(Box<StepArtifact>),
 }
 
 impl AnyArtifact {
     pub fn read(path: &Path) -> Result<Self, ArtifactError> {
         super::read_with(path, |text| match Head::parse(text)?.counterexample {
-            Some(_) => Finding::parse(&stored::without_retired_ids(text).0).map(Box::new).map(Self::Finding),
+            Some(_) => {
+                StepArtifact::parse(&stored::without_retired_ids(text).0).map(Box::new).map(Self::Steps)
+            }
             None => Artifact::parse(text).map(Box::new).map(Self::Cluster),
         })
     }
@@ -25,7 +27,7 @@ impl AnyArtifact {
     pub fn oracle(&self) -> Option<&str> {
         match self {
             Self::Cluster(artifact) => artifact.violation.as_ref().map(|violation| &*violation.oracle),
-            Self::Finding(finding) => Some(&finding.violation.oracle),
+            Self::Steps(finding) => Some(&finding.violation.oracle),
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::versions::{ARTIFACT_FORMAT, Versions};
 
 /// A counterexample with the violation that it causes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Finding {
+pub struct StepArtifact {
     /// [`ARTIFACT_FORMAT`].
     pub format: u32,
     /// The build that wrote the artifact.
@@ -23,6 +23,9 @@ pub struct Finding {
     pub seed: Option<u64>,
     /// The ID of the enabled mutant.
     pub mutant: Option<String>,
+    /// The value of `--knob`.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub knob: u32,
     /// The violation that the steps cause.
     #[serde(flatten, with = "keys")]
     pub violation: Violation,
@@ -36,7 +39,11 @@ pub struct Finding {
     pub counterexample: Counterexample,
 }
 
-impl Finding {
+fn is_zero(knob: &u32) -> bool {
+    *knob == 0
+}
+
+impl StepArtifact {
     /// Replays `counterexample` and returns its artifact together with the replay, or `None` if it does not fail.
     /// `mutant` is the ID of the mutant in `mutants`.
     pub fn new(
@@ -51,6 +58,7 @@ impl Finding {
             versions: Versions::current(),
             seed,
             mutant,
+            knob: mutants.knob(),
             violation: replay.violation.clone()?,
             digest: replay.digest(),
             shrunk_from: None,

@@ -1,0 +1,101 @@
+//! The options of `replay` that change an artifact's run, or write its plan as a scenario.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use eraft_sim_plan::scenario::Exported;
+use eraft_sim_schedulers::checks::Premises;
+use eraft_testbed_core::files::write_text;
+
+use super::Failure;
+use super::overrides::Overrides;
+use crate::artifact::any::AnyArtifact;
+
+/// The value of `--mutant` that stands for the correct code.
+const NO_MUTANT: &str = "none";
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Experiments")]
+pub(super) struct Experiment {
+    #[command(flatten)]
+    overrides: Overrides,
+    #[command(flatten)]
+    premises: Premises,
+    /// Enable this mutant instead of the artifact's, or `none`.
+    #[arg(long, value_name = "ID")]
+    mutant: Option<String>,
+    /// Write the plan as a scenario for `run`, `fuzz` and `sweep`, instead of running it.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["until", "check_fix", "seeds", "trace", "history", "mutant"])]
+    pub scenario: Option<PathBuf>,
+    /// Directory for the artifact if a changed run fails.
+    #[arg(long, value_name = "DIR", default_value = "artifacts", env = "ERAFT_OUT")]
+    pub out: PathBuf,
+}
+
+impl Experiment {
+    /// Whether the run is another one than the artifact has recorded.
+    pub fn changes_run(&self) -> bool {
+        !self.flags().is_empty()
+    }
+
+    /// The options that change the run, for the end of a command line.
+    pub fn flags(&self) -> String {
+        let words = self.overrides.words().chain(self.mutant.iter().map(|id| format!("--mutant {id}")));
+        words.map(|word| format!(" {word}")).collect::<String>() + &self.premises.scope().flags()
+    }
+
+    /// Reads the artifact at `path`, and makes the changes. Its verdict stays the recorded one.
+    pub fn read(&self, path: &Path) -> Result<AnyArtifact, Failure> {
+        let refused = |why: String| Failure::usage(format!("{}: {why}", path.display()));
+        let mutant = self.mutant.clone().map(|id| Some(id).filter(|id| id != NO_MUTANT));
+        super::check_mutant(mutant.clone().flatten().as_deref())?;
+        let (mut any, scope) = (AnyArtifact::read(path)?, self.premises.scope());
+        match &mut any {
+            AnyArtifact::Steps(_) if !self.overrides.set.is_empty() || self.scenario.is_some() => {
+                return Err(refused(
+                    "--set and --scenario apply only to simulated clusters; omit them".to_owned(),
+                ));
+            }
+            AnyArtifact::Steps(artifact) => {
+                artifact.mutant = mutant.unwrap_or(artifact.mutant.take());
+                artifact.counterexample.restrict(scope);
+            }
+            AnyArtifact::Cluster(artifact) => {
+                artifact.mutant = mutant.unwrap_or(artifact.mutant.take());
+                if !self.overrides.set.is_empty() {
+                    let exported =
+                        Exported::new(&artifact.plan, &artifact.scenario_file, &artifact.scenario_text);
+                    let changed =
+                        exported.and_then(|it| it.change(&artifact.plan, &self.overrides.set, artifact.seed));
+                    (artifact.plan, artifact.scenario_text) = changed.map_err(refused)?;
+                    // Nothing says which of the faults should still fire.
+                    artifact.hits.clear();
+                }
+                if self.changes_run() && self.scenario.is_none() {
+                    // The artifact of the new run must not replace this one.
+                    artifact.scenario += "_changed";
+                }
+                artifact.scope = artifact.scope.and(scope);
+                artifact.plan.configuration.checks.retain(|id| scope.includes(id));
+            }
+        }
+        Ok(any)
+    }
+}
+
+/// Writes the plan of the `artifact` at `path` to `file`.
+pub(super) fn write_scenario(
+    artifact: &crate::artifact::Artifact,
+    path: &Path,
+    file: &Path,
+) -> Result<(), Failure> {
+    if file.exists() {
+        return Err(Failure::usage(format!(
+            "{}: the file exists; delete it, or choose another name",
+            file.display()
+        )));
+    }
+    let exported = Exported::new(&artifact.plan, &artifact.scenario_file, &artifact.scenario_text);
+    let exported = exported.map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?;
+    Ok(write_text(file, &exported.text)?)
+}
