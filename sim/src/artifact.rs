@@ -9,24 +9,24 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use eraft_base::untrusted::excerpt;
-use eraft_sim_plan::invocation::program;
+use eraft_sim_plan::scenario::{self, Model};
+use eraft_sim_plan::schedule::Plan;
 use eraft_sim_pure::diagnosis::violation::optional_keys;
+use eraft_sim_pure::invocation::program;
+use eraft_sim_pure::outcome::{Hit, Outcome, Verdict, Violation};
 use eraft_sim_pure::scope::Scope;
 #[doc(inline)]
 pub use eraft_sim_schedulers::versions::{ARTIFACT_FORMAT, Versions};
+use eraft_testbed_core::digest::{Checkpoint, Trail, hex};
 pub(crate) use eraft_testbed_core::files::file_word;
 pub use eraft_testbed_core::files::{ArtifactError, shell_word};
 use eraft_testbed_core::files::{create_directory, json_text, malformed_at, read_text, write_text};
+use eraft_testbed_core::trace::Record;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::digest::{Checkpoint, Trail, hex};
-use crate::outcome::{Hit, Outcome, Verdict, Violation};
-use crate::scenario::{self, Model};
-use crate::schedule::Plan;
 use crate::stored;
-use crate::trace::Record;
 
 /// The maximum number of history lines in an artifact.
 const HISTORY_LINES_MAX: usize = 400;

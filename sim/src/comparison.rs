@@ -4,9 +4,11 @@
 use eraft_testbed_core::comparison::Recorded;
 pub use eraft_testbed_core::comparison::{Difference, Told};
 
+use eraft_sim_plan::scenario::buggify_catalogue;
+use eraft_sim_pure::oracles;
+use eraft_sim_pure::outcome::{Hit, Outcome};
+
 use crate::artifact::Artifact;
-use crate::outcome::{Hit, Outcome};
-use crate::scenario::{buggify_catalogue, oracles};
 
 impl Artifact {
     /// Compares the artifact's run with a replay of it. Returns `None` if they do not differ.
@@ -56,9 +58,10 @@ impl Artifact {
 
 #[cfg(test)]
 mod tests {
+    use eraft_testbed_core::digest::{Digest, Trail};
+    use eraft_testbed_core::trace::Record;
+
     use super::*;
-    use crate::digest::{Digest, Trail};
-    use crate::trace::Record;
 
     /// An artifact of a run with these events, one letter each. It keeps the last `tail` of them.
     fn artifact(events: &str, tail: usize) -> Artifact {
@@ -75,8 +78,8 @@ mod tests {
         let json = serde_json::json!({
             "format": 1, "versions": crate::artifact::Versions::current(), "scenario_file": "", "scenario": "",
             "scenario_text": "", "seed": 1, "mutant": null, "verdict": "pass", "violation": null, "sim_seconds": 1.0,
-            "plan": crate::schedule::Plan::new(&crate::scenario::Scenario::parse("s", "").unwrap(), 1),
-            "digest": crate::digest::hex::text(digest.value()), "records": digest.records(), "faults": {},
+            "plan": eraft_sim_plan::schedule::Plan::new(&eraft_sim_plan::scenario::Scenario::parse("s", "").unwrap(), 1),
+            "digest": eraft_testbed_core::digest::hex::text(digest.value()), "records": digest.records(), "faults": {},
             "checkpoints": digest.checkpoints(), "trail": digest.trail(), "history_tail": [],
             "trace_tail": records[records.len() - tail..],
         });

@@ -6,11 +6,11 @@
 
 use std::path::{Path, PathBuf};
 
+use eraft_sim_pure::outcome::{Outcome, Verdict, Violation};
+use eraft_testbed_core::digest::Trail;
 use eraft_testbed_core::files;
 
 use crate::artifact::{Artifact, ArtifactError, RunRequest};
-use crate::digest::Trail;
-use crate::outcome::{Outcome, Verdict, Violation};
 use crate::runner::{self, RunError, RunOptions, Simulate};
 use crate::shrink::operations_of;
 
@@ -131,9 +131,10 @@ pub fn redundant(entries: &[Entry]) -> Vec<&Entry> {
 
 #[cfg(all(test, madsim))]
 mod tests {
+    use eraft_sim_pure::outcome::Hit;
+
     use super::*;
     use crate::fuzz::Source;
-    use crate::outcome::Hit;
 
     fn found(mutant: Option<&str>, seed: u64) -> Artifact {
         let scenario = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/short.toml");
@@ -175,7 +176,7 @@ mod tests {
             Entry { artifact: Artifact { mutant: Some(mutant.to_owned()), ..fixed }, path: PathBuf::new() };
         assert!(other.run(crate::world::run).unwrap().is_ok(), "another seed shows the same bug");
         let mut wrong = planted;
-        wrong.violation = Some(crate::outcome::Violation::new("raft.monotonic", "something else"));
+        wrong.violation = Some(eraft_sim_pure::outcome::Violation::new("raft.monotonic", "something else"));
         let wrong = Entry { artifact: wrong, path: PathBuf::new() };
         assert!(wrong.run(crate::world::run).unwrap().is_err());
     }
@@ -188,7 +189,8 @@ mod tests {
         add(&directory.path().join(OPEN), &Artifact::new(&request, &outcome)).unwrap();
         let mut entry = entries(directory.path()).unwrap().remove(0);
         assert!(entry.is_open() && entry.run(fake).unwrap().is_ok());
-        entry.artifact.violation = Some(crate::outcome::Violation::new("raft.quorum", "something else"));
+        entry.artifact.violation =
+            Some(eraft_sim_pure::outcome::Violation::new("raft.quorum", "something else"));
         assert!(entry.run(fake).unwrap().unwrap_err().contains("no longer ends in"));
         entry.artifact.plan.faults.clear();
         assert!(entry.run(fake).unwrap().unwrap_err().contains("now passes"));

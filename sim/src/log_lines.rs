@@ -3,15 +3,14 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
+use eraft_sim_oracles::observer::logs::{ACTIVITY, SUBJECT};
+use eraft_sim_plan::scenario::places;
 use madsim::time::TimeHandle;
 use tracing::field::Field;
 use tracing::{Event, Metadata, Subscriber, span};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 use tracing_subscriber::registry::LookupSpan;
-
-use crate::observer::logs::{ACTIVITY, SUBJECT};
-use crate::scenario::places;
 
 /// The name of the simulator itself, as in traces.
 pub(crate) const WORLD: &str = "world";

@@ -4,10 +4,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use eraft_sim_cluster::reseed;
+use eraft_sim_pure::outcome::{Hit, Outcome, Verdict};
 use eraft_sim_schedulers::recurrence::{Ending, Trial, Variant};
 
 use crate::artifact::{Artifact, RunRequest};
-use crate::outcome::{Hit, Outcome, Verdict};
 use crate::runner::{self, RunError, RunOptions, Simulate};
 
 /// Each of `seeds` from each of `moments` on.

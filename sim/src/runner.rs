@@ -4,14 +4,14 @@
 
 use std::path::PathBuf;
 
+use eraft_sim_plan::scene::Stage;
+use eraft_sim_pure::outcome::Outcome;
 use eraft_testbed_core::panics;
 use procfs_core::FromRead;
 use procfs_core::process::Status;
 
 use crate::artifact::RunRequest;
-use crate::outcome::Outcome;
-use crate::scene::Stage;
-pub use crate::schedule::Leak;
+pub use eraft_sim_plan::schedule::Leak;
 
 pub use eraft_sim_pure::cpu::thread_core_seconds;
 pub use eraft_testbed_core::RunError;

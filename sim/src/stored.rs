@@ -3,10 +3,9 @@
 
 use std::borrow::Cow;
 
+use eraft_sim_plan::scenario::Scenario;
 use eraft_sim_pure::scope::Scope;
 use serde_json::Value;
-
-use crate::scenario::Scenario;
 
 /// Until 0.1.8, `--skip` appended this comment and its oracles to the text of a scenario.
 pub(crate) const SKIP_COMMENT: &str = "# --skip ";

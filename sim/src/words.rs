@@ -1,13 +1,14 @@
 //! Describes a plan in plain sentences, for the output of `shrink` and the timeline page.
 
-use crate::outcome::{Hit, Violation};
-use crate::plural::{count, count_of};
-use crate::scenario::OF_PARKING;
-use crate::scenario::fault::{Decision, seconds};
-use crate::scenario::places::{self, OPERATORS, SURVIVORS};
-use crate::scenario::{ActionKind, Command, Network, Target, Trigger, buggify_catalogue};
-use crate::schedule::{FaultEvent, LASTING_LOSS_MAX, Operation, Plan};
 use eraft_base::limits::Limit;
+use eraft_sim_plan::scenario::fault::{Decision, seconds};
+use eraft_sim_plan::scenario::places::{self, OPERATORS, SURVIVORS};
+use eraft_sim_plan::scenario::{
+    ActionKind, Command, Network, OF_PARKING, Target, Trigger, buggify_catalogue,
+};
+use eraft_sim_plan::schedule::{FaultEvent, LASTING_LOSS_MAX, Operation, Plan};
+use eraft_sim_pure::outcome::{Hit, Violation};
+use eraft_testbed_core::plural::{count, count_of};
 
 /// The maximum number of operations listed per client. Longer lists are shown as a count.
 const OPERATIONS_LISTED_MAX: usize = 12;
@@ -243,8 +244,9 @@ fn trigger_words(trigger: Trigger) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use eraft_sim_plan::scenario::{Action, Direction, Scenario, Shape, Stores};
+
     use super::*;
-    use crate::scenario::{Action, Direction, Scenario, Shape, Stores};
 
     /// Regression: `shrink` reported no faults for plans with permanently partitioned nodes or constant
     /// message loss.

@@ -116,7 +116,7 @@ const NODE_LAYERS: Layers = &[&["observe"], &["replica"], &["service"], &["proce
 /// The layers of `sim/store/pure/src/`: the records of a run, the invariants, the schedulers and models, and their
 /// counterexamples.
 const PURE_SIM_LAYERS: Layers = &[
-    &["digest", "trace", "cpu", "coverage", "exemptions", "allowances"],
+    &["cpu", "coverage", "exemptions", "allowances"],
     &["assumptions", "invocation", "spelling", "places", "oracles"],
     &["statement", "diagnosis", "outcome", "scope"],
     &["watchdog"],
@@ -126,14 +126,13 @@ const PURE_SIM_LAYERS: Layers = &[
     &["counterexample", "timeline"],
 ];
 
-/// The layers of `sim/src/`: the re-exports of `sim/store/pure`, utilities, the description of a run, its execution and storage,
+/// The layers of `sim/src/`: utilities, the description of a run, its execution and storage,
 /// the simulated cluster, the tools that work with many runs, and the commands.
 const SIM_LAYERS: Layers = &[
-    &["digest", "trace", "coverage", "outcome", "invariants", "core", "shards", "model"],
-    &["plural", "quantiles", "parallel", "failure"],
-    &["scenario", "schedule", "words", "recorded", "failed_write", "stored"],
-    &["scene", "artifact", "runner"],
-    &["timing", "buggify", "disk", "partition", "script", "net", "observer", "world", "log_lines"],
+    &["quantiles"],
+    &["words", "recorded", "failed_write", "stored"],
+    &["artifact", "runner"],
+    &["script", "world", "log_lines"],
     &["fuzz", "explain", "shrink", "corpus", "mutants", "forever", "comparison", "recurrence", "sweep"],
     &["cli", "main"],
 ];

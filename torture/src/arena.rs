@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use eraft_base::mutants::{MutantId, Mutants};
 use eraft_client::history::Recorder;
-use eraft_sim::schedule::Plan;
+use eraft_sim_plan::schedule::Plan;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use eraft_client::Store;
 use eraft_env::link::Link;
-use eraft_sim::outcome::Violation;
-use eraft_sim::scenario::places::Place;
+use eraft_sim_plan::scenario::places::Place;
+use eraft_sim_pure::outcome::Violation;
 use futures_util::future::{join, join_all};
 use tokio::time::sleep;
 

@@ -5,8 +5,8 @@ pub(crate) mod injection;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eraft_sim::scenario::{ActionKind, Step, Trigger};
-use eraft_sim::schedule::{Configuration, FaultEvent, Plan};
+use eraft_sim_plan::scenario::{ActionKind, Step, Trigger};
+use eraft_sim_plan::schedule::{Configuration, FaultEvent, Plan};
 
 use crate::net::How;
 use injection::Injection;
@@ -123,7 +123,7 @@ fn settings(configuration: &Configuration) -> Vec<String> {
             "network.duplicate, network.reorder (TCP delivers every byte once and in order)".to_owned(),
         );
     }
-    let (cluster, usual) = (&configuration.cluster, eraft_sim::scenario::Cluster::default());
+    let (cluster, usual) = (&configuration.cluster, eraft_sim_plan::scenario::Cluster::default());
     if cluster.ctrlers > 0 && cluster.groups == 0 {
         missing.push("ctrler.linearizable (the `eraft` admin commands record no history)".to_owned());
     }
@@ -193,9 +193,10 @@ pub(crate) fn is_possible(step: &Step) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use eraft_sim_plan::scenario::Scenario;
+
     use super::injection::NO_MISTAKES;
     use super::*;
-    use eraft_sim::scenario::Scenario;
 
     fn shortfall(text: &str, has_shim: bool) -> Shortfall {
         Shortfall::of(&[Plan::new(&Scenario::parse("s.toml", text).unwrap(), 1)], has_shim)

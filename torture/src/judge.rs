@@ -2,8 +2,8 @@
 
 use eraft_checker::{AnyHistory, Format, Options, read_history};
 use eraft_checker::{Evidence, Verdict as Linearizable};
-use eraft_sim::outcome::{Verdict, Violation};
-use eraft_sim::scenario::places;
+use eraft_sim_plan::scenario::places;
+use eraft_sim_pure::outcome::{Verdict, Violation};
 
 /// Steps of the search for each key.
 const STEPS_MAX: u64 = 200_000_000;

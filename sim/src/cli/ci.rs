@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
 
+use eraft_sim_pure::outcome::Verdict;
 use eraft_testbed_core::ci::{self, FailedRun, Suite};
+use eraft_testbed_core::plural::count;
 
 use super::Failure;
 use super::summary::{NO_RUNS, Statistics};
 use crate::fuzz::{Finding, Line, Run, Summary};
-use crate::outcome::Verdict;
-use crate::plural::count;
 
 /// Writes a JUnit file with one suite per scenario, and one failure per finding. An interrupted campaign adds a suite with an error, and one with `options`
 /// a suite with a skipped case, which CI systems show beside a pass.
@@ -101,8 +101,9 @@ pub(super) fn github(out: &mut impl Write, finding: &Finding) -> Result<(), Fail
 
 #[cfg(test)]
 mod tests {
+    use eraft_sim_pure::outcome::Violation;
+
     use super::*;
-    use crate::outcome::Violation;
 
     fn run(seed: u64, violation: Option<Violation>) -> Run {
         let verdict = if violation.is_some() { Verdict::Fail } else { Verdict::Pass };

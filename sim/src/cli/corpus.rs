@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{Args, Subcommand};
+use eraft_sim_pure::outcome::Verdict;
 use eraft_sim_schedulers::recurrence::{Conclusion, Ending, Search};
+use eraft_testbed_core::parallel;
 use serde::Serialize;
 
 use super::Failure;
 use super::output::{self, Output};
 use crate::artifact::Artifact;
 use crate::corpus;
-use crate::outcome::Verdict;
-use crate::parallel;
 use crate::recurrence::{self, FIX_MOMENTS};
 use crate::runner::{RunOptions, Simulate};
 

@@ -4,12 +4,12 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use clap::Args;
+use eraft_testbed_core::trace::{Divergence, Record, diff};
 use serde::Serialize;
 
 use super::Failure;
 use super::output::{self, Output};
 use super::trace::{named, open};
-use crate::trace::{Divergence, Record, diff};
 
 /// Events shown before and after the first difference.
 const CONTEXT_RECORDS: usize = 5;

@@ -4,7 +4,8 @@ use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use eraft_sim_plan::invocation::program;
+use eraft_sim_pure::invocation::program;
+use eraft_sim_pure::outcome::Verdict;
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::output::{self, Output, Stream};
@@ -13,7 +14,6 @@ use super::{Failure, fuzz};
 use crate::artifact::shell_word;
 use crate::forever::{self, News, Onlooker, Sighting, State};
 use crate::fuzz::{Campaign, Finding, Head, claim, results};
-use crate::outcome::Verdict;
 use crate::runner::{self, Simulate};
 
 /// The interval between status lines when standard error is not a terminal.

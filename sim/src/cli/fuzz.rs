@@ -8,6 +8,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use clap::Args;
+use eraft_sim_pure::coverage::Coverage;
+use eraft_sim_pure::outcome::Verdict;
 use eraft_sim_pure::watchdog;
 use eraft_testbed_core::files::create_directory;
 use eraft_testbed_core::seeds::{Seeds, Shard};
@@ -21,12 +23,10 @@ use super::records::check_writable;
 use super::summary::{self, Statistics};
 use super::{Failure, check_mutant};
 use crate::artifact::{file_word, scenario_words, shell_word};
-use crate::coverage::Coverage;
 use crate::fuzz::{
     Build, Campaign, Findings, Head, Line, ResultsError, Run, Source, Summary, Writer, fuzz, is_written,
     layers, results,
 };
-use crate::outcome::Verdict;
 use crate::runner::{self, Simulate};
 
 /// The number of seeds to run in the given scenarios without `--seeds` or `--seconds`.

@@ -4,13 +4,13 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use eraft_sim_plan::scenario::{self, ActionKind};
 use eraft_sim_pure::oracles::{Class, ORACLES, Oracle};
 use serde::Serialize;
 
 use super::Failure;
 use super::output::{self, Output};
 use crate::fuzz::{Source, layers};
-use crate::scenario::{self, ActionKind};
 
 /// The maximum depth of subdirectories to search for scenarios.
 const DEPTH_MAX: usize = 4;

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
+use eraft_sim_plan::scenario::places::{self, Place};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::SubscriberExt as _;
@@ -11,7 +12,6 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use super::{Failure, output};
 use crate::log_lines::{LogLine, LogLines, WORLD};
-use crate::scenario::places::{self, Place};
 
 static IS_MUTED: AtomicBool = AtomicBool::new(false);
 /// Set while logs have been requested, but none of their lines has been printed.

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use clap::Args;
 use eraft_base::mutants::{Layer, Mutants};
+use eraft_sim_plan::scenario::suggestion;
 use eraft_sim_pure::counterexample::Counterexample;
+use eraft_sim_pure::model::bounds::Bounds;
+use eraft_sim_pure::model::{ModelReport, Options, run_within, specs};
 use eraft_sim_pure::scope::Scope;
 use eraft_sim_schedulers::saved::{Saved, WithArtifact};
 
 use super::Failure;
 use super::output::{self, Output};
-use crate::model::bounds::Bounds;
-use crate::model::{ModelReport, Options, run_within, specs};
-use crate::scenario::suggestion;
 
 #[derive(Debug, Args)]
 #[command(

@@ -5,11 +5,11 @@ use std::io::{ErrorKind, Write};
 use std::path::PathBuf;
 
 use clap::Args;
-use eraft_sim_plan::invocation::program;
+use eraft_sim_plan::scenario::{schema, with_ending};
+use eraft_sim_pure::invocation::program;
 
 use super::Failure;
 use crate::artifact::shell_word;
-use crate::scenario::{schema, with_ending};
 
 /// The JSON schema for editors, which is written next to each new scenario.
 const SCHEMA_FILE: &str = "eraft-scenario.schema.json";
@@ -101,8 +101,9 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
 
 #[cfg(test)]
 mod tests {
+    use eraft_sim_plan::scenario::Scenario;
+
     use super::*;
-    use crate::scenario::Scenario;
 
     #[test]
     fn the_new_file_is_a_scenario_and_nothing_is_overwritten() {

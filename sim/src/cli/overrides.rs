@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use clap::Args;
+use eraft_sim_plan::scenario::Override;
 
 use super::Failure;
 use crate::artifact::shell_word;
 use crate::fuzz::Source;
-use crate::scenario::Override;
 
 #[derive(Debug, Args)]
 pub(super) struct Overrides {

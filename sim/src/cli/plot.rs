@@ -9,13 +9,13 @@ use clap::Args;
 use eraft_sim_schedulers::recurrence::{
     Ending, Trial, Variant, interrupted_fact, parse_seeds, reseeded_fact,
 };
+use eraft_testbed_core::parallel;
 use eraft_testbed_core::timeline::Trials;
 use serde_json::json;
 
 use super::Failure;
 use super::recurrence::{check_moments, parse_millis};
 use crate::artifact::{Artifact, RunRequest};
-use crate::parallel;
 use crate::recurrence;
 use crate::runner::{RunOptions, Simulate};
 

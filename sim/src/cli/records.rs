@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use eraft_sim_pure::outcome::Outcome;
 
 use super::Failure;
-use crate::outcome::Outcome;
 
 /// Checks that a file is writable before long work starts. It neither changes an existing file nor leaves a new one
 /// behind.

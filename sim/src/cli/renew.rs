@@ -6,15 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
+use eraft_sim_pure::outcome::Outcome;
 use eraft_sim_schedulers::recurrence::{Ending, Variant, parse_seeds};
+use eraft_testbed_core::parallel;
 use parking_lot::Mutex;
 
 use super::Failure;
 use crate::artifact::{Artifact, RunRequest};
 use crate::corpus::{self, Entry};
-use crate::outcome::Outcome;
+use crate::recurrence;
 use crate::runner::{RunOptions, Simulate};
-use crate::{parallel, recurrence};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -95,10 +96,10 @@ pub(super) fn execute(arguments: &Arguments, simulate: Simulate) -> Result<u64, 
         // The artifact still stands for its bug, and names only what this build knows.
         (renewed.verdict, renewed.violation) = (old.verdict, old.violation.clone());
         let configuration = &mut renewed.plan.configuration;
-        configuration.checks.retain(|id| crate::scenario::oracles::ids().any(|known| known == id));
+        configuration.checks.retain(|id| eraft_sim_pure::oracles::ids().any(|known| known == id));
         configuration
             .buggify
-            .retain(|id, _| crate::scenario::buggify_catalogue().any(|(known, _)| known == id));
+            .retain(|id, _| eraft_sim_plan::scenario::buggify_catalogue().any(|(known, _)| known == id));
     }
     // A failed write must not destroy the old artifact.
     let beside = path.with_extension("new");

@@ -5,7 +5,9 @@ use std::io::{BufReader, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use eraft_sim_plan::invocation::program;
+use eraft_sim_pure::invocation::program;
+use eraft_sim_pure::outcome::Violation;
+use eraft_testbed_core::trace::{Reader, TRACE_VERSION};
 use serde::Serialize;
 
 use super::Failure;
@@ -18,9 +20,7 @@ use crate::artifact::{Artifact, RunRequest, Versions, shell_word};
 use crate::comparison::{Difference, Told};
 use crate::explain::state::State;
 use crate::fuzz::{Line, replay_command};
-use crate::outcome::Violation;
 use crate::runner::{self, RunOptions, Simulate};
-use crate::trace::{Reader, TRACE_VERSION};
 
 #[derive(Debug, Args)]
 #[command(

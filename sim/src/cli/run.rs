@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use eraft_sim_pure::diagnosis::report;
+use eraft_sim_pure::outcome::{Outcome, Verdict};
+use eraft_testbed_core::digest::hex;
 
 use super::output::{self, Output};
 use super::overrides::Overrides;
@@ -13,10 +15,8 @@ use super::records::Records;
 use super::until::{self, Until, WithState};
 use super::{Failure, check_mutant};
 use crate::artifact::RunRequest;
-use crate::digest::hex;
 use crate::fuzz::schedulers::Batches;
 use crate::fuzz::{Line, VACUITY_RUNS_MIN, shrink_command};
-use crate::outcome::{Outcome, Verdict};
 use crate::runner::{self, RunOptions, Simulate};
 use crate::words;
 

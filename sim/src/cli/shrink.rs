@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use eraft_sim_pure::diagnosis::{Diagnosis, report};
 pub(super) use eraft_sim_pure::invocation::draw_command;
+use eraft_sim_pure::outcome::{Verdict, Violation};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
@@ -20,7 +21,6 @@ use crate::artifact::any::{AnyArtifact, StepArtifact};
 use crate::artifact::{Artifact, Versions};
 use crate::explain;
 use crate::fuzz::replay_command;
-use crate::outcome::{Verdict, Violation};
 use crate::runner::{self, RunOptions, Simulate};
 use crate::shrink::{Effort, RUNS_MAX, SECONDS_MAX, ShrinkError, Size, operations_of, shrink};
 use crate::words;
@@ -341,10 +341,11 @@ fn print(out: &mut impl Write, report: &Report) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+    use eraft_sim_pure::outcome::Outcome;
+
     use super::*;
     use crate::artifact::RunRequest;
     use crate::explain::{Scene, page};
-    use crate::outcome::Outcome;
     use crate::runner::RunError;
     use crate::shrink::tests::{fake, request};
 

@@ -2,20 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use eraft_sim_plan::scenario::{OF_PARKING, buggify_catalogue};
 use eraft_sim_pure::allowances::Usage;
+use eraft_sim_pure::coverage::Coverage;
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::oracles::{
+    self, AVAILABILITY_CLIENTS, AVAILABILITY_LEADER, OVERTAKING, TXN_UNPROVED, occasions_key,
+};
 use eraft_sim_pure::scope::Scope;
 use serde::Serialize;
 
 use super::layer_totals::LayerTotals;
 use super::output::{shortened, top_counts};
-use crate::coverage::Coverage;
 use crate::fuzz::schedulers::Batches;
 use crate::fuzz::{Head, Run, Summary};
-use crate::scenario::oracles::{
-    self, AVAILABILITY_CLIENTS, AVAILABILITY_LEADER, OVERTAKING, TXN_UNPROVED, occasions_key,
-};
-use crate::scenario::{OF_PARKING, buggify_catalogue};
 
 /// The oracles that count the occasions on which they might apply, each with the name of an occasion.
 const CONDITIONAL: [(&str, &str); 2] =

@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
+use eraft_sim_plan::scenario::Override;
+use eraft_sim_pure::outcome::Verdict;
 use eraft_testbed_core::campaign;
+use eraft_testbed_core::plural::count;
 use eraft_testbed_core::seeds::{Seeds, Shard};
 
 use super::Failure;
 use super::output::{self, Output, Stream};
 use super::overrides::Overrides;
 use super::premises::Premises;
-use crate::outcome::Verdict;
-use crate::plural::count;
 use crate::runner::Simulate;
-use crate::scenario::Override;
 use crate::sweep::journal::{self, Head, Journal};
 use crate::sweep::plots::{Plots, over_time};
 use crate::sweep::row::{Columns, METRICS, Row, metric_named};

@@ -9,13 +9,14 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::process::Command as Process;
 
+use eraft_sim_pure::outcome::{Hit, Outcome, Verdict};
+use eraft_testbed_core::trace::TRACE_VERSION;
+
 use super::*;
 use crate::fuzz::results;
 use crate::fuzz::tests::{TEXT, fake};
-use crate::outcome::{Hit, Outcome, Verdict};
 use crate::runner::RunError;
 use crate::runner::RunOptions;
-use crate::trace::TRACE_VERSION;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace").to_owned()
@@ -388,7 +389,8 @@ fn toothless(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunE
     if request.seed >= 5 {
         return Ok(outcome);
     }
-    let violation = crate::outcome::Violation::new("vacuous", "never delivered: node.crash (0 of 1)");
+    let violation =
+        eraft_sim_pure::outcome::Violation::new("vacuous", "never delivered: node.crash (0 of 1)");
     Ok(Outcome { verdict: Verdict::Vacuous, violation: Some(violation), ..outcome })
 }
 
@@ -434,7 +436,7 @@ fn fuzz_is_undecided_only_if_every_run_of_a_scenario_is_vacuous() {
 #[test]
 fn fuzz_is_undecided_if_a_scripted_fault_never_fires_beside_random_ones() {
     fn fires_from_seed_10(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunError> {
-        let hit = |fault: &crate::schedule::FaultEvent| Hit {
+        let hit = |fault: &eraft_sim_plan::schedule::FaultEvent| Hit {
             fault: fault.id.clone(),
             at_ms: 0,
             parties: Vec::new(),
@@ -492,7 +494,7 @@ fn commands_that_run_no_seed_are_undecided() {
 #[test]
 fn run_reports_a_violation_beside_an_undelivered_fault() {
     fn failing(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunError> {
-        let violation = Some(crate::outcome::Violation::new("raft.vote_once", "n1 voted twice"));
+        let violation = Some(eraft_sim_pure::outcome::Violation::new("raft.vote_once", "n1 voted twice"));
         Ok(Outcome { verdict: Verdict::Fail, violation, hits: Vec::new(), ..fake(request, options)? })
     }
     let place = Place::new();

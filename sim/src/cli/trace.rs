@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use eraft_base::types::NodeId;
+use eraft_sim_oracles::observer::canonical::{self, ROLE_WORDS};
+use eraft_sim_plan::scenario::places;
+use eraft_testbed_core::trace::{Reader, Record, TraceError};
 use serde::Serialize;
 
 use super::{Failure, output};
-use crate::observer::canonical::{self, ROLE_WORDS};
-use crate::scenario::places;
-use crate::trace::{Reader, Record, TraceError};
 
 #[derive(Debug, Args)]
 #[command(

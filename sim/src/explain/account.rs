@@ -6,7 +6,12 @@
 use std::collections::BTreeSet;
 
 use eraft_checker::Role;
+use eraft_sim_plan::scenario::fault::seconds;
+use eraft_sim_plan::scenario::places::{self, Place};
+use eraft_sim_plan::scene::label::INJECTED_FAULT;
+use eraft_sim_plan::scene::{Flight, Happening, Scene};
 use eraft_sim_pure::diagnosis::Diagnosis;
+use eraft_sim_pure::outcome::Hit;
 
 use super::evidence::{self, Subjects};
 use super::excerpt::{around, latest};
@@ -15,12 +20,7 @@ use super::operations::{self, Asked};
 use super::stall::{LEADER, ROLE, Stall};
 use super::{calls, stage_for};
 use crate::artifact::RunRequest;
-use crate::outcome::Hit;
 use crate::runner::{self, RunError, RunOptions, Simulate};
-use crate::scenario::fault::seconds;
-use crate::scenario::places::{self, Place};
-use crate::scene::label::INJECTED_FAULT;
-use crate::scene::{Flight, Happening, Scene};
 use crate::words::Occurrence;
 
 /// How many of each kind of event are listed.
@@ -405,12 +405,12 @@ fn synced_at(scene: &Scene, start: &Happening) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use eraft_base::types::{Index, NodeId};
+    use eraft_sim_plan::scene::STATE_NUMBERS;
     use eraft_sim_pure::diagnosis::{Client, Key, Statement};
+    use eraft_sim_pure::outcome::Violation;
     use eraft_sim_pure::statement;
 
     use super::*;
-    use crate::outcome::Violation;
-    use crate::scene::STATE_NUMBERS;
 
     fn account(scene: &Scene, stated: &Statement) -> Vec<String> {
         let violation = Violation::new("raft.log_matching", stated.clone());

@@ -2,8 +2,9 @@
 
 use std::ops::RangeInclusive;
 
-use crate::scenario::places;
-use crate::scene::{Flight, Scene};
+use eraft_sim_plan::scenario::places;
+use eraft_sim_plan::scene::{Flight, Scene};
+
 use crate::words::Occurrence;
 
 /// Whether `name` is not that of an operator. The plan's own sentences name the operators' commands.

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::scenario::fault::seconds;
+use eraft_sim_plan::scenario::fault::seconds;
+
 use crate::words::Occurrence;
 
 /// A longer series of similar events is a loop.

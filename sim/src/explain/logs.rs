@@ -26,10 +26,13 @@ pub(super) use capture::of;
 
 #[cfg(madsim)]
 mod capture {
-    use parking_lot::Mutex;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
 
+    use eraft_sim_oracles::observer::logs::TARGET;
+    use eraft_sim_plan::scenario::{ActionKind, places};
+    use eraft_sim_plan::scene::label::{INJECTED_FAULT, OPERATOR_ACTION, REMARK};
+    use parking_lot::Mutex;
     use tracing::subscriber::NoSubscriber;
     use tracing::{Dispatch, Level};
     use tracing_subscriber::EnvFilter;
@@ -38,9 +41,6 @@ mod capture {
     use super::{Log, Occurrence};
     use crate::explain::calls::is_client;
     use crate::log_lines::{LogLine, LogLines, WORLD};
-    use crate::observer::logs::TARGET;
-    use crate::scenario::{ActionKind, places};
-    use crate::scene::label::{INJECTED_FAULT, OPERATOR_ACTION, REMARK};
 
     /// The scene has the messages, the entries and the requests in more detail than the components that are left out.
     const FILTER: &str = "madsim=error,eraft=debug,eraft::raft=info,eraft::apply=info,eraft::client=info";

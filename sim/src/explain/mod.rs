@@ -13,7 +13,7 @@ mod stall;
 #[cfg(madsim)]
 pub(crate) mod state;
 
-pub use crate::scene::{self, Scene, Stage, command, label, lexicon};
+pub use eraft_sim_plan::scene::{self, Scene, Stage, command, label, lexicon};
 pub use page::page;
 
 use eraft_checker::Role;

@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 use eraft_checker::{Format, Interval, Role, read_history};
 pub use eraft_testbed_core::timeline::Asked;
 
+use eraft_sim_plan::scenario::places;
+use eraft_sim_plan::scene::Scene;
+
 use crate::failed_write::FailedWrite;
 use crate::recorded::Line;
-use crate::scenario::places;
-use crate::scene::Scene;
 
 /// Steps of the search for the order of one key's operations, at most. If it finds none, they are shown without an order.
 const ORDER_STEPS_MAX: u64 = 5_000_000;

@@ -4,10 +4,11 @@ use std::path::Path;
 
 pub(super) use eraft_sim_pure::timeline::page::Content;
 
+use eraft_sim_plan::scene::Scene;
+
 use super::operations::Asked;
 use crate::artifact::Artifact;
 use crate::fuzz::{replay_command, shrink_command};
-use crate::scene::Scene;
 use crate::words::{self, Occurrence};
 
 /// Renders the page for `artifact`. `scene` and `operations` come from its run, and `file` is the artifact's

@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use eraft_sim_plan::scenario::{Phases, places};
+use eraft_sim_plan::scene::{Sample, Scene};
+use eraft_sim_pure::oracles::{AVAILABILITY_CLIENTS, AVAILABILITY_PROGRESS, GATEWAY_WATCH_LIVENESS};
+use eraft_sim_pure::outcome::Violation;
+
 use super::evidence::Subjects;
-use crate::outcome::Violation;
 use crate::recorded::Line;
-use crate::scenario::oracles::{AVAILABILITY_CLIENTS, AVAILABILITY_PROGRESS, GATEWAY_WATCH_LIVENESS};
-use crate::scenario::{Phases, places};
-use crate::scene::{Sample, Scene};
 use crate::words::Occurrence;
 
 /// The kind of the event that marks the stall.
@@ -193,11 +194,11 @@ fn last_node_event(scene: &Scene) -> Option<Stall> {
 #[cfg(test)]
 mod tests {
     use eraft_base::types::ShardId;
+    use eraft_sim_plan::scene::STATE_NUMBERS;
+    use eraft_sim_plan::scene::command::About;
     use eraft_sim_pure::diagnosis::{Client, Statement};
 
     use super::*;
-    use crate::scene::STATE_NUMBERS;
-    use crate::scene::command::About;
 
     const SECOND: u64 = 1_000_000;
 

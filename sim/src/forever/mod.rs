@@ -17,10 +17,11 @@ use eraft_env::random::Draws;
 pub use page::{page, write_page};
 pub use state::{Kept, Sighting, State};
 
+use eraft_testbed_core::parallel;
+
 use crate::artifact::{Artifact, RunRequest};
 use crate::explain;
 use crate::fuzz::{self, Campaign, Line, Run};
-use crate::parallel;
 use crate::runner::{RunError, Simulate};
 
 /// Runs of one round. What they find is taken in and written down together.

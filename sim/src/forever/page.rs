@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use eraft_checker::internal::html::{self, escape};
+use eraft_testbed_core::plural::count;
 
 use super::duration;
 use super::state::{Sighting, State};
 use crate::fuzz::{Finding, Head, ResultsError, shrink_command};
-use crate::plural::count;
 
 const PAGE: &str = include_str!("assets/page.html");
 const STYLE: &str = include_str!("assets/style.css");

@@ -1,12 +1,12 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use eraft_sim_pure::outcome::{Outcome, Verdict, Violation};
 use eraft_sim_pure::scope::Scope;
 
 use super::*;
 use crate::fuzz::tests::{self, campaign};
 use crate::fuzz::{FINDINGS_MAX, Head};
-use crate::outcome::{Outcome, Verdict, Violation};
 use crate::runner::RunOptions;
 
 /// Lets so many runs begin.

@@ -1,9 +1,9 @@
 //! Groups the runs that did not pass, so that one frequent bug neither fills the disk nor hides another.
 
+use eraft_testbed_core::plural::count;
 use serde::{Deserialize, Serialize};
 
 use super::Line;
-use crate::plural::count;
 
 /// The number of findings that a campaign lists. Further ones are only counted.
 pub(crate) const FINDINGS_MAX: usize = 200;

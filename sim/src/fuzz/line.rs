@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use eraft_sim_plan::schedule::is_zero;
 use eraft_sim_pure::diagnosis::violation::optional_keys;
 pub use eraft_sim_pure::invocation::{replay_command, shrink_command};
+use eraft_sim_pure::outcome::{Outcome, Verdict, Violation};
+use eraft_testbed_core::digest::hex;
 use serde::{Deserialize, Serialize};
 
 use crate::artifact::{Artifact, RunRequest};
-use crate::digest::hex;
-use crate::outcome::{Outcome, Verdict, Violation};
-use crate::schedule::is_zero;
 
 /// One line of `fuzz -o json`, and the result of `run`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

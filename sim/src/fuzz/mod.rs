@@ -38,12 +38,13 @@ pub use results::{Head, ResultsError, Run, Writer, merge};
 )]
 pub(crate) use {eraft_testbed_core::results::is_written, lock::claim};
 
+use eraft_sim_plan::scenario::{self, Scenario};
+use eraft_sim_plan::schedule::Plan;
+use eraft_sim_pure::coverage::Coverage;
+use eraft_sim_pure::outcome::{Outcome, Verdict};
+
 use crate::artifact::RunRequest;
-use crate::coverage::Coverage;
-use crate::outcome::{Outcome, Verdict};
 use crate::runner::{self, RunError, RunOptions, Simulate};
-use crate::scenario::{self, Scenario};
-use crate::schedule::Plan;
 
 /// A campaign with at least this many runs of a scenario is vacuous unless it exercises every enabled fault
 /// kind and oracle.

@@ -4,6 +4,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use eraft_sim_plan::schedule::FaultEvent;
+use eraft_sim_pure::coverage::Coverage;
+use eraft_sim_pure::outcome::Outcome;
 use eraft_sim_pure::scope::Scope;
 use eraft_testbed_core::results::{self, LogError, Reader};
 use serde::de::DeserializeOwned;
@@ -12,9 +15,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Build, Campaign, Line};
 use crate::artifact::RunRequest;
-use crate::coverage::Coverage;
-use crate::outcome::Outcome;
-use crate::schedule::FaultEvent;
 
 /// The version of the file's form.
 const FORMAT: u32 = 1;

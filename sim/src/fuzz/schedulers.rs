@@ -7,8 +7,10 @@ use std::path::Path;
 use std::time::Instant;
 
 use eraft_base::mutants::{MutantId, Mutants};
-use eraft_sim_plan::invocation::program;
+use eraft_sim_pure::core::Options;
 use eraft_sim_pure::counterexample::Counterexample;
+use eraft_sim_pure::invocation::program;
+use eraft_sim_pure::outcome::{Verdict, Violation};
 use eraft_sim_pure::scheduler::Scheduler;
 use eraft_sim_pure::scope::Scope;
 use eraft_testbed_core::campaign::DETERMINISM;
@@ -16,8 +18,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Campaign, Findings, Finished, Line, Run};
 use crate::artifact::any::StepArtifact;
-use crate::core::Options;
-use crate::outcome::{Verdict, Violation};
 use crate::runner::{self, RunError};
 
 /// A scheduler as a layer.

@@ -1,8 +1,9 @@
+use std::sync::atomic::AtomicU64;
+
+use eraft_sim_pure::outcome::{Hit, Violation};
+
 use super::*;
 use crate::artifact::Artifact;
-use crate::outcome::Hit;
-use crate::outcome::Violation;
-use std::sync::atomic::AtomicU64;
 
 pub(crate) const TEXT: &str =
     "[workload]\nclients = 0\n[random_faults]\nkinds = [\"net.loss\"]\n[checks]\noracles = [\"sim.panic\"]\n";
@@ -32,7 +33,7 @@ pub(crate) fn fake(request: &RunRequest, _: &RunOptions) -> Result<Outcome, RunE
         buggify: Default::default(),
         judged: [("sim.panic".to_owned(), 1)].into(),
         leader_after_ms: Some(request.seed),
-        coverage: crate::coverage::Coverage::default(),
+        coverage: eraft_sim_pure::coverage::Coverage::default(),
         is_complete: true,
         hits: Vec::new(),
     })

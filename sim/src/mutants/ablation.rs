@@ -1,8 +1,7 @@
 //! Ablation: measures the value of each simulation feature by repeating the mutation tests without it.
 
+use eraft_sim_plan::scenario::{Scenario, Setting};
 use serde::{Deserialize, Serialize};
-
-use crate::scenario::{Scenario, Setting};
 
 /// An ingredient that the simulation can be run without.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

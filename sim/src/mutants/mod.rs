@@ -20,16 +20,15 @@ pub use ablation::Ingredient;
 pub use shrinking::{Shrinking, summary as summary_of_shrinking};
 pub use table::{Row, Table, TableError};
 
+use eraft_sim_plan::scenario::ActionKind;
+use eraft_sim_pure::outcome::{Outcome, Verdict};
+use eraft_sim_pure::{core, model, shards};
+use eraft_testbed_core::parallel;
+
 use crate::artifact::RunRequest;
-use crate::core;
 use crate::fuzz::Source;
-use crate::model;
-use crate::outcome::{Outcome, Verdict};
-use crate::parallel;
 use crate::quantiles::percentile;
 use crate::runner::{self, RunError, RunOptions, Simulate};
-use crate::scenario::ActionKind;
-use crate::shards;
 
 /// Seeds of one range in the scheduler over the core.
 const CORE_SEEDS_MAX: u64 = 50_000;

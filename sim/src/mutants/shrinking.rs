@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use std::time::Instant;
 
 use eraft_base::mutants::{CATALOGUE, Mutant};
+use eraft_sim_plan::schedule::Plan;
 use serde::{Deserialize, Serialize};
 
 use super::{Exam, ExamError, SIMULATION_SEEDS_MAX};
@@ -12,7 +13,6 @@ use crate::artifact::Artifact;
 use crate::explain;
 use crate::quantiles::percentile;
 use crate::runner::{self, Simulate};
-use crate::schedule::Plan;
 use crate::shrink::{self, Effort, ShrinkError, Size};
 
 /// A mutant's first failing run, and what it shrank to.

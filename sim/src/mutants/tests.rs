@@ -1,5 +1,6 @@
-use super::*;
 use eraft_base::mutants::CATALOGUE;
+
+use super::*;
 
 fn search(seeds: Option<u64>, oracle: &str) -> Search {
     let core_seconds = seeds.unwrap_or(500) as f64 / 10.0;
@@ -69,10 +70,10 @@ fn the_ranges_of_the_core_are_disjoint_and_find_what_is_planted() {
 #[test]
 fn an_ingredient_is_really_left_out() {
     let text = "[cluster]\nnodes = [5, 7]\n[random_faults]\nsubset = true\n";
-    let scenario = || crate::scenario::Scenario::parse("s.toml", text).unwrap();
+    let scenario = || eraft_sim_plan::scenario::Scenario::parse("s.toml", text).unwrap();
     let mut without = scenario();
     Ingredient::StorageFaults.leave_out(&mut without);
-    let kinds = |scenario: &crate::scenario::Scenario| -> Vec<&str> {
+    let kinds = |scenario: &eraft_sim_plan::scenario::Scenario| -> Vec<&str> {
         scenario
             .random_faults
             .iter()
@@ -88,7 +89,7 @@ fn an_ingredient_is_really_left_out() {
     assert_eq!(without.cluster.nodes.high(), 3);
     assert!(!without.random_faults.unwrap().subset);
     let text = "[cluster]\nctrlers = 3\ngroups = [2, 4]\nnodes = [3, 5]\n[random_faults]\nsubset = true\n";
-    let mut sharded = crate::scenario::Scenario::parse("s.toml", text).unwrap();
+    let mut sharded = eraft_sim_plan::scenario::Scenario::parse("s.toml", text).unwrap();
     Ingredient::Swarm.leave_out(&mut sharded);
     let cluster = &sharded.cluster;
     assert_eq!((cluster.ctrlers.high(), cluster.groups.high(), cluster.nodes.high()), (3, 2, 3));

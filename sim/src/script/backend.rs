@@ -7,14 +7,14 @@ use std::time::Duration;
 use eraft_base::types::{GroupId, NodeId, ShardId, Term};
 use eraft_client::Outcome;
 use eraft_client::history::{Operation, OperationResult};
+use eraft_sim_plan::partition::Partition;
+use eraft_sim_plan::scenario::Step;
+use eraft_sim_plan::schedule::Plan;
 use eraft_sim_pure::diagnosis::Statement;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use super::{Interpreter, StepResult};
-use crate::partition::Partition;
-use crate::scenario::Step;
-use crate::schedule::Plan;
 
 /// A node's own view of its Raft role.
 #[derive(Clone, Copy, Debug)]

@@ -6,14 +6,14 @@ use std::time::Duration;
 use eraft_client::Outcome;
 use eraft_client::history::{Operation, OperationResult};
 use eraft_env::link::Party;
+use eraft_sim_plan::partition::Partition;
+use eraft_sim_plan::scenario::{Call, Step, Who, places};
 use eraft_sim_pure::diagnosis::{Client, Key, Statement, Value};
 use eraft_sim_pure::statement;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::{Backend, Checked, Deadline, Interpreter, OutcomeSlot, time_limit};
-use crate::partition::Partition;
-use crate::scenario::{Call, Step, Who, places};
 
 /// The number of the script's first client. The workload's clients have lower numbers.
 const NUMBER_BASE: u64 = 200;

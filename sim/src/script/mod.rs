@@ -17,11 +17,10 @@ use std::iter::once;
 use std::time::Duration;
 
 use eraft_base::types::{NodeId, Term};
+use eraft_sim_plan::scenario::{Names, Step};
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;
 use tokio::time::{Instant, sleep};
-
-use crate::scenario::{Names, Step};
 
 pub use backend::{Backend, OutcomeSlot, Role};
 use clients::Clients;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use eraft_base::types::NodeId;
+use eraft_sim_plan::scenario::Who;
 use tokio::time::{Instant, sleep};
 
 use super::{Backend, Interpreter, StepResult};
-use crate::scenario::Who;
 
 /// The fraction of messages that `unreliable` drops.
 pub(super) const LOSS_RATE: f64 = 0.1;

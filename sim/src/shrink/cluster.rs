@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use eraft_base::types::GroupId;
+use eraft_sim_plan::scenario::places::{self, Place};
+use eraft_sim_plan::scenario::{Cluster, Command, CommandKind, Target};
+use eraft_sim_plan::schedule::Plan;
 
 use super::Shrinker;
 use crate::runner::RunError;
-use crate::scenario::places::{self, Place};
-use crate::scenario::{Cluster, Command, CommandKind, Target};
-use crate::schedule::Plan;
 
 /// The sizes of a cluster. At least one group, controller or shard is left: without any it is another kind of cluster.
 const SIZES: [fn(&mut Cluster) -> &mut u64; 4] = [

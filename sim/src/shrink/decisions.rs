@@ -6,15 +6,14 @@
 use std::ops::Range;
 
 use eraft_env::link::Party;
-
+use eraft_sim_plan::scenario::fault::{Decision, Effect};
+use eraft_sim_plan::scenario::{Action, ActionKind, Direction, MessageKind, Target};
+use eraft_sim_plan::scene::traffic::{Message, Numbering, Sent};
+use eraft_sim_plan::schedule::{FaultEvent, Operation, OperationKind, Plan};
 use eraft_testbed_core::Case;
 
 use super::Shrinker;
 use crate::runner::RunError;
-use crate::scenario::fault::{Decision, Effect};
-use crate::scenario::{Action, ActionKind, Direction, MessageKind, Target};
-use crate::scene::traffic::{Message, Numbering, Sent};
-use crate::schedule::{FaultEvent, Operation, OperationKind, Plan};
 
 /// The faults that apply a rate to messages.
 const RATES: [ActionKind; 3] = [ActionKind::NetLoss, ActionKind::NetDuplicate, ActionKind::NetReorder];
@@ -202,9 +201,9 @@ mod tests {
     use std::time::Duration;
 
     use eraft_base::types::NodeId;
+    use eraft_sim_plan::scenario::Scenario;
 
     use super::*;
-    use crate::scenario::Scenario;
     use crate::shrink::work::Work;
 
     #[test]

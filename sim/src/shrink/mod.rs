@@ -25,12 +25,13 @@ use eraft_testbed_core::{Case, RunResult, Subject};
 
 use crate::artifact::RunRequest;
 pub use crate::artifact::Size;
-use crate::outcome::Outcome;
+use eraft_sim_plan::scenario::places;
+use eraft_sim_plan::scene::traffic::{Log, Sent};
+use eraft_sim_plan::scene::{Scene, Stage};
+use eraft_sim_plan::schedule::Plan;
+use eraft_sim_pure::outcome::Outcome;
+
 use crate::runner::{self, RunError, RunOptions, Simulate};
-use crate::scenario::places;
-use crate::scene::traffic::{Log, Sent};
-use crate::scene::{Scene, Stage};
-use crate::schedule::Plan;
 
 pub use work::operations_of;
 

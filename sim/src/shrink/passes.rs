@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use eraft_sim_plan::scenario::{Heal, Scenario, Target};
+use eraft_sim_plan::schedule::{Configuration, Plan};
+use eraft_sim_pure::outcome::Outcome;
 use serde_json::Value;
 
 use super::Shrinker;
 use super::work::Work;
-use crate::outcome::Outcome;
 use crate::runner::RunError;
-use crate::scenario::{Heal, Scenario, Target};
-use crate::schedule::{Configuration, Plan};
 
 /// Fractions of the safety phase, in eighths, that are tried for a violation that is only found at the end.
 const EIGHTHS: [u64; 4] = [1, 2, 4, 6];
@@ -285,8 +285,9 @@ pub(super) fn hit_of(outcome: &Outcome, fault: &str) -> Vec<Target> {
 
 #[cfg(test)]
 mod tests {
+    use eraft_sim_plan::scenario::Scenario;
+
     use super::*;
-    use crate::scenario::Scenario;
 
     #[test]
     fn a_fault_stays_with_its_client_or_goes_with_it() {

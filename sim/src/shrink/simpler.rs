@@ -1,13 +1,14 @@
 //! The shrinking passes that simplify the targets, duration, timing and intensity of faults.
 
+use eraft_sim_plan::scenario::fault::Decision;
+use eraft_sim_plan::scenario::{Direction, Target};
+use eraft_sim_plan::schedule::{FaultEvent, Plan};
+use eraft_sim_pure::outcome::Outcome;
+
 use super::Shrinker;
 use super::passes::hit_of;
 use super::work::without_pauses;
-use crate::outcome::Outcome;
 use crate::runner::RunError;
-use crate::scenario::fault::Decision;
-use crate::scenario::{Direction, Target};
-use crate::schedule::{FaultEvent, Plan};
 
 /// Times are rounded down to multiples of these values, coarsest first.
 const GRIDS_MS: [u64; 3] = [1_000, 100, 10];

@@ -1,10 +1,11 @@
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use eraft_sim_plan::scenario::{ActionKind, CommandKind, Heal, Scenario, Target};
+use eraft_sim_plan::schedule::{Operation, OperationKind};
+use eraft_sim_pure::outcome::{Hit, Verdict, Violation};
+
 use super::*;
-use crate::outcome::{Hit, Verdict, Violation};
-use crate::scenario::{ActionKind, CommandKind, Heal, Scenario, Target};
-use crate::schedule::{Operation, OperationKind};
 
 const TEXT: &str = "[cluster]\nnodes = 5\n[workload]\nclients = 4\noperations = 300\n[network]\nloss = 0.01\n\
                     [phases]\nsafety_ms = 30000\n[random_faults]\nmean_interval_ms = 1500\n";
@@ -46,7 +47,7 @@ pub(crate) fn fake(request: &RunRequest, options: &RunOptions) -> Result<Outcome
         buggify: Default::default(),
         judged: std::collections::BTreeMap::new(),
         leader_after_ms: None,
-        coverage: crate::coverage::Coverage::default(),
+        coverage: eraft_sim_pure::coverage::Coverage::default(),
         is_complete: !is_bad,
         hits: hits.collect(),
     })

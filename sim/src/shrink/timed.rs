@@ -5,14 +5,14 @@
 
 use std::ops::Range;
 
+use eraft_sim_plan::scenario::places;
+use eraft_sim_plan::scene::Scene;
+use eraft_sim_plan::schedule::Plan;
 use eraft_testbed_core::Case;
 
 use super::Shrinker;
 use super::work::Work;
 use crate::runner::RunError;
-use crate::scenario::places;
-use crate::scene::Scene;
-use crate::schedule::Plan;
 
 /// Longer lists of operations are left to the ordinary removal, which needs no extra run after each success.
 const OPERATIONS_MAX: usize = 128;
@@ -76,9 +76,10 @@ fn without(plan: &Plan, client: usize, removed: Range<usize>, starts: &[u64]) ->
 
 #[cfg(test)]
 mod tests {
+    use eraft_sim_plan::scenario::Scenario;
+    use eraft_sim_plan::schedule::Operation;
+
     use super::*;
-    use crate::scenario::Scenario;
-    use crate::schedule::Operation;
 
     #[test]
     fn series_never_include_the_last_operation() {

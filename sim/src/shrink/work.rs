@@ -3,9 +3,10 @@
 
 use std::ops::Range;
 
+use eraft_sim_plan::scenario::Command;
+use eraft_sim_plan::schedule::{Operation, Plan};
+
 use super::decisions::renumber;
-use crate::scenario::Command;
-use crate::schedule::{Operation, Plan};
 
 /// The lists of one phase: one for each client or operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use eraft_sim_plan::scenario::{ActionKind, Scenario};
+use eraft_sim_plan::schedule::{FaultEvent, Plan};
+use eraft_sim_pure::outcome::{Ending, Hit, MeasuredOperation, Measurements};
 use serde::{Deserialize, Serialize};
 
-use crate::outcome::Hit;
-use crate::outcome::{Ending, MeasuredOperation, Measurements};
 use crate::quantiles::percentile;
-use crate::scenario::{ActionKind, Scenario};
-use crate::schedule::{FaultEvent, Plan};
 
 /// The measured period has at most this many intervals, unless a script makes it longer.
 const INTERVALS: u64 = 100;

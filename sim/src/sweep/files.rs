@@ -3,13 +3,13 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::files::create_directory;
 use eraft_testbed_core::seeds::Shard;
 
 use super::Variant;
 use super::journal::Journal;
 use super::plots::Plots;
-use crate::failure::Failure;
 
 /// The names and extensions of the results, besides the plots.
 const RESULTS: [(&str, &str); 4] =

@@ -3,6 +3,8 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
+use eraft_sim_plan::scenario::Override;
+use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::files::create_directory;
 use eraft_testbed_core::results::{self, LogError, Reader, Writer};
 use serde::{Deserialize, Serialize};
@@ -10,9 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::Variant;
 use super::row::Row;
-use crate::failure::Failure;
 use crate::fuzz::Build;
-use crate::scenario::Override;
 
 const EXTENSION: &str = "journal";
 

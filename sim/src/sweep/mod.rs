@@ -13,10 +13,10 @@ mod warnings;
 
 use std::collections::BTreeSet;
 
+use eraft_sim_plan::scenario::{Override, Scenario};
 use serde::Deserialize;
 
 use crate::fuzz::Source;
-use crate::scenario::{Override, Scenario};
 use published::Published;
 
 /// More variants than this are almost certainly a mistake, and no table or plot could show them.

@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
+use eraft_sim_plan::scenario::{Override, suggestion};
+use eraft_sim_pure::outcome::{Ending, Measurements, Verdict};
+use eraft_testbed_core::digest::hex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -12,12 +15,9 @@ use super::course::{Course, Fired, Recovery};
 use super::table;
 use super::warnings::{Missed, Warnings, is_faultless};
 use crate::artifact::RunRequest;
-use crate::digest::hex;
 use crate::fuzz::Line;
-use crate::outcome::{Ending, Measurements, Verdict};
 use crate::quantiles::percentile;
 use crate::runner::{self, RunError, RunOptions, Simulate};
-use crate::scenario::{Override, suggestion};
 
 /// What a run's metrics are computed from.
 struct Run<'a> {

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
+use eraft_sim_plan::scenario::{ActionKind, Catalogue, Target};
+use eraft_sim_plan::schedule::{FaultEvent, Plan};
+use eraft_sim_pure::outcome::{Measurements, Outcome, Verdict};
 use serde::{Deserialize, Serialize};
 
 use super::course::{Fired, Recovery};
-use crate::outcome::Measurements;
-use crate::outcome::{Outcome, Verdict};
-use crate::scenario::{ActionKind, Catalogue, Target};
-use crate::schedule::{FaultEvent, Plan};
 
 /// The faults that replace the ordinary client with one that is made to test an interface.
 const TESTING_CLIENTS: [ActionKind; 4] = [

@@ -1,13 +1,13 @@
 //! Runs the faults that affect one particular message.
 
 use eraft_base::types::NodeId;
+use eraft_sim_plan::scenario::fault::Decision;
+use eraft_sim_plan::scenario::places;
+use eraft_sim_plan::schedule::FaultEvent;
 
-use crate::scenario::fault::Decision;
-use crate::scenario::places;
-use crate::schedule::FaultEvent;
-use crate::world::Run;
+use crate::world::Simulation;
 
-impl Run {
+impl Simulation {
     /// Waits until the network has applied `decision`, and records the fault at that time. The end of the fault phase
     /// drops this future, which cancels the decision.
     pub(super) async fn decide(&self, fault: &FaultEvent, decision: Decision, there: Option<NodeId>) {

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use eraft_sim_oracles::observer::wording;
+use eraft_sim_pure::oracles::AVAILABILITY_PROGRESS;
 use eraft_sim_pure::statement;
 use eraft_sim_workloads::OldClient;
 
-use crate::observer::wording;
-use crate::scenario::oracles::AVAILABILITY_PROGRESS;
-use crate::world::Run;
+use crate::world::Simulation;
 
-impl Run {
+impl Simulation {
     /// Connects the old client, if the run has a degradation and checks availability.progress.
     pub(super) async fn prepare_degraded_phase(&self) -> Option<OldClient> {
         let is_planned = self.world.plan.faults.iter().any(|fault| fault.kind().is_degradation());

@@ -11,16 +11,16 @@ use std::time::Duration;
 use eraft_base::types::NodeId;
 use eraft_env::link::Party;
 use eraft_env::timers::drift::TRUE_RATE_PPM;
+use eraft_sim_cluster::timing::Spread;
+use eraft_sim_cluster::world::{Degradation, Delays};
+use eraft_sim_plan::scenario::fault::Decision;
+use eraft_sim_plan::scenario::{ActionKind, places};
+use eraft_sim_plan::schedule::FaultEvent;
+use eraft_sim_pure::outcome::Hit;
+use eraft_sim_workloads::PROBING_CLIENTS;
 
 use super::injection::{self, Condition, Counter, Fired, Injection};
-use crate::outcome::Hit;
-use crate::scenario::fault::Decision;
-use crate::scenario::{ActionKind, places};
-use crate::schedule::FaultEvent;
-use crate::timing::Spread;
-use crate::world::Run;
-use eraft_sim_cluster::world::{Degradation, Delays};
-use eraft_sim_workloads::PROBING_CLIENTS;
+use crate::world::Simulation;
 
 /// An entry in the table of active faults.
 pub(super) struct Active {
@@ -37,7 +37,7 @@ impl Active {
     }
 }
 
-impl Run {
+impl Simulation {
     /// Waits until a fault of the plan is due, starts it, and ends it after its duration.
     pub(crate) async fn fault(self: Arc<Self>, fault: FaultEvent) {
         let at = Duration::from_millis(fault.at_ms);
@@ -238,11 +238,13 @@ fn delays_of(active: &BTreeMap<String, Active>, party: Party) -> Delays {
 }
 
 /// Returns the function that reconfigures the devices to which the injection's condition applies.
-fn updater(injection: &Injection) -> fn(&Run) {
+fn updater(injection: &Injection) -> fn(&Simulation) {
     match injection.condition {
         None => |_| {},
-        Some(Condition::Link(_) | Condition::DegradedLinks(_)) => Run::set_links,
-        Some(Condition::SlowDisk(_) | Condition::DegradedDisk(_) | Condition::FullDisk) => Run::set_disks,
-        Some(Condition::Clock { .. }) => Run::set_clocks,
+        Some(Condition::Link(_) | Condition::DegradedLinks(_)) => Simulation::set_links,
+        Some(Condition::SlowDisk(_) | Condition::DegradedDisk(_) | Condition::FullDisk) => {
+            Simulation::set_disks
+        }
+        Some(Condition::Clock { .. }) => Simulation::set_clocks,
     }
 }

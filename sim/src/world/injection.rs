@@ -9,15 +9,15 @@ use eraft_env::BoxFuture;
 use eraft_env::link::Party;
 use eraft_env::random::Draw;
 use eraft_env::timers::Clock;
-
-use crate::disk::{DiskCounters, Failure};
-use crate::net::{LinkConfig, NetCounters, Partition};
-use crate::scenario::places::{self, Place};
-use crate::scenario::{Action, ActionKind, Direction, RotStore, Stores};
-use crate::schedule::FaultEvent;
-use crate::timing::Spread;
-use crate::world::Run;
+use eraft_sim_cluster::disk::{DiskCounters, Failure};
+use eraft_sim_cluster::net::{LinkConfig, NetCounters, Partition};
+use eraft_sim_cluster::timing::Spread;
 use eraft_sim_cluster::world::{End, Mistake, Phase};
+use eraft_sim_plan::scenario::places::{self, Place};
+use eraft_sim_plan::scenario::{Action, ActionKind, Direction, RotStore, Stores};
+use eraft_sim_plan::schedule::FaultEvent;
+
+use crate::world::Simulation;
 
 /// The fraction of messages that `net.delay` delays.
 const DELAYED_SHARE: f64 = 0.5;
@@ -99,7 +99,7 @@ pub(super) fn of(action: &Action) -> Injection {
         Action::NetStale { rate } => Injection::counted_by(Counter::Net(|net| net.delayed))
             .start(move |run, fired| run.world.hold_until_stale(&fired.fault.id, &fired.hit, rate))
             .undo(|run, fired| run.world.net.stop_holding(&fired.fault.id)),
-        // `Run::fault` hands these to the network, which waits for the message.
+        // `Simulation::fault` hands these to the network, which waits for the message.
         Action::NetLoseOne { .. } | Action::NetDuplicateOne { .. } | Action::NetReorderOne { .. } => {
             Injection::new()
         }
@@ -122,7 +122,7 @@ pub(super) fn of(action: &Action) -> Injection {
                     .filter(|id| run.world.is_up(*id))
                     .for_each(|id| run.world.net.pause(Party::Node(id)));
             })
-            .undo(Run::resume_parties),
+            .undo(Simulation::resume_parties),
         Action::DiskTorn => Injection::counted_by(Counter::Disk(|disk| disk.torn))
             .start(|run, fired| _ = run.stop_nodes(fired, End::Torn)),
         Action::DiskSlow { factor } => {
@@ -205,7 +205,7 @@ pub(super) fn of(action: &Action) -> Injection {
         }),
         Action::ClientPause => Injection::counted_by(Counter::Net(|net| net.client_pauses))
             .start(|run, fired| fired.hit.iter().for_each(|party| run.world.net.pause(*party)))
-            .undo(Run::resume_parties),
+            .undo(Simulation::resume_parties),
         Action::ClientIdle => {
             Injection::new().start(|run, fired| run.clients.start_idle_reader(&fired.fault))
         }
@@ -255,7 +255,7 @@ pub(super) fn of(action: &Action) -> Injection {
             Injection::once(|run, fired| run.admin.lose_group(&fired.fault.id, &fired.hit))
                 .undo(|run, fired| run.admin.declare_data_lost(&fired.fault.id))
         }
-        // `Run::fault` sends the command that the catalogue entry chooses.
+        // `Simulation::fault` sends the command that the catalogue entry chooses.
         Action::OpsJoin | Action::OpsLeave | Action::OpsMove | Action::OpsUnpin | Action::OpsRollback => {
             Injection::new()
         }
@@ -321,8 +321,8 @@ pub(super) enum Condition {
     Clock { speed: f64, back_ms: u64 },
 }
 
-type Start = Box<dyn Fn(&Run, &mut Fired) + Send>;
-type FollowUp = fn(Arc<Run>, FaultEvent, Vec<Party>) -> BoxFuture<()>;
+type Start = Box<dyn Fn(&Simulation, &mut Fired) + Send>;
+type FollowUp = fn(Arc<Simulation>, FaultEvent, Vec<Party>) -> BoxFuture<()>;
 
 /// The steps that inject one fault.
 pub(super) struct Injection {
@@ -332,7 +332,7 @@ pub(super) struct Injection {
     pub(super) follow_up: Option<FollowUp>,
     pub(super) condition: Option<Condition>,
     /// Runs when a fault that stays active ends, after it has left the table of active faults.
-    pub(super) undo: fn(&Run, &Fired),
+    pub(super) undo: fn(&Simulation, &Fired),
     /// The fault counts as delivered if this counter has increased by the time it ends. Without a counter, `start` or
     /// `follow_up` must call `World::count`.
     pub(super) counter: Option<Counter>,
@@ -344,7 +344,7 @@ impl Injection {
     }
 
     /// Creates an injection that runs `act`, which returns whether the fault had an effect.
-    fn once(act: impl Fn(&Run, &mut Fired) -> bool + Send + 'static) -> Self {
+    fn once(act: impl Fn(&Simulation, &mut Fired) -> bool + Send + 'static) -> Self {
         Self::new().start(move |run, fired| {
             let has_effect = act(run, fired);
             run.world.count(fired.fault.kind(), has_effect);
@@ -379,7 +379,7 @@ impl Injection {
         .undo(|run, fired| fired.stores.iter().for_each(|(id, _)| run.world.correct(*id)))
     }
 
-    fn start(self, start: impl Fn(&Run, &mut Fired) + Send + 'static) -> Self {
+    fn start(self, start: impl Fn(&Simulation, &mut Fired) + Send + 'static) -> Self {
         Self { start: Box::new(start), ..self }
     }
 
@@ -391,7 +391,7 @@ impl Injection {
         Self { condition: Some(condition), ..self }
     }
 
-    fn undo(self, undo: fn(&Run, &Fired)) -> Self {
+    fn undo(self, undo: fn(&Simulation, &Fired)) -> Self {
         Self { undo, ..self }
     }
 }
@@ -400,7 +400,7 @@ fn extra_delay(delay_ms: u64) -> Spread {
     Spread::millis(delay_ms / 2, delay_ms, delay_ms * 3)
 }
 
-impl Run {
+impl Simulation {
     /// Stops the targets until the fault ends. Returns whether any of them was running.
     fn stop_nodes(&self, fired: &Fired, end: End) -> bool {
         fired.nodes().filter(|id| self.world.stop(*id, end, Some(&fired.fault.id))).count() > 0

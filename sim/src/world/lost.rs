@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use eraft_sim_oracles::observer::Loss;
 use eraft_sim_pure::exemptions::Exemption;
 use serde_json::{Value, json};
-
-use crate::observer::Loss;
 
 /// The histories of a run that must be linearizable.
 pub(crate) struct Histories {

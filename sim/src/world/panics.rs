@@ -4,11 +4,11 @@ use std::cell::RefCell;
 use std::ffi::{CStr, c_char, c_int};
 use std::sync::Once;
 
+use eraft_sim_plan::scenario::places;
 use eraft_sim_pure::diagnosis::{Client, Statement, Violation};
 use eraft_sim_pure::statement;
 
 use crate::runner::Panicked;
-use crate::scenario::places;
 
 thread_local! {
     /// The machine of this thread's first panic since [`watch`].

@@ -14,18 +14,17 @@ use eraft_client::{Client, ClientOptions, Env, Store};
 use eraft_env::link::{Channel, Party, Route};
 use eraft_machine::session::SESSION_PREFIX;
 use eraft_machine::shardkv::data_of_key;
+use eraft_sim_cluster::disk::{DiskConfig, DiskSim};
+use eraft_sim_cluster::net::madsim_config;
 use eraft_sim_cluster::world::{Setup, World};
 use eraft_sim_operators::Operators;
+use eraft_sim_plan::scenario::Scenario;
+use eraft_sim_plan::scenario::places::Place;
+use eraft_sim_plan::schedule::Plan;
+use eraft_testbed_core::trace::Recorder;
 use madsim::runtime::Runtime;
 use madsim::time::sleep;
 use parking_lot::Mutex;
-
-use crate::disk::{DiskConfig, DiskSim};
-use crate::net::madsim_config;
-use crate::scenario::Scenario;
-use crate::scenario::places::Place;
-use crate::schedule::Plan;
-use crate::trace::Recorder;
 
 const KEYS_PER_GROUP: u64 = 10_000;
 const VALUE: &[u8] = &[b'x'; 100];

@@ -12,16 +12,16 @@ use eraft_node::replica::disk_margin;
 use eraft_proto::shardkv::Tenure;
 use eraft_proto::shardkv::tenure::Stage;
 use eraft_sim_cluster::world::World;
+use eraft_sim_oracles::observer::DiskLevels;
+use eraft_sim_plan::scenario::ActionKind;
+use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::diagnosis::{Statement, Violation};
+use eraft_sim_pure::invariants::shards::DataKey;
+use eraft_sim_pure::oracles::RESOURCE_SPACE;
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
 
-use super::Run;
-use crate::invariants::shards::DataKey;
-use crate::observer::DiskLevels;
-use crate::scenario::ActionKind;
-use crate::scenario::oracles::RESOURCE_SPACE;
-use crate::scenario::places::Place;
+use super::Simulation;
 
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// The election timeouts after the fault phase in which the groups get leaders, and members learn that they are behind.
@@ -56,7 +56,7 @@ pub(super) struct SmallDisks {
     frozen: BTreeSet<ShardCopy>,
 }
 
-impl Run {
+impl Simulation {
     /// Gives each of `nodes` a capacity that leaves `free_percent` of its group's state free, above a reserve. Returns false if it
     /// has changed no disk.
     pub(super) fn shrink_disks(

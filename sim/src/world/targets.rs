@@ -3,12 +3,12 @@
 use eraft_base::types::NodeId;
 use eraft_env::link::Party;
 use eraft_env::random::Draw;
+use eraft_sim_cluster::net::Partition;
+use eraft_sim_plan::scenario::{Present, Shape, Target};
 
-use crate::net::Partition;
-use crate::scenario::{Present, Shape, Target};
-use crate::world::Run;
+use crate::world::Simulation;
 
-impl Run {
+impl Simulation {
     /// The parties that `target` stands for at this moment; `there` is the node on which the fault's trigger happened.
     pub(super) fn resolve(&self, target: &Target, there: Option<NodeId>, draw: &mut Draw) -> Vec<Party> {
         let present = Present {

@@ -2,7 +2,7 @@
 //! that it breaks, and by the invariant that its consequence breaks if only that one judges.
 
 use eraft_base::mutants::{CATALOGUE, Layer, MutantId, Mutants};
-use eraft_sim::core::{CoreReport, Options, Verdict, run, run_within};
+use eraft_sim_pure::core::{CoreReport, Options, Verdict, run, run_within};
 use eraft_sim_pure::counterexample::{Counterexample, Replay};
 use eraft_sim_pure::scope::Scope;
 
@@ -121,7 +121,8 @@ fn every_planted_bug_is_found_by_the_invariant_that_it_breaks() {
         let replay = Counterexample::of_raft_seed(seed, mutants, Scope::ALL).replay(mutants);
         assert_readable(mutant, &replay);
         let diagnosis = replay.violation.expect("the replay fails").diagnosis;
-        let has_own_rule = eraft_sim::oracles::ORACLES.iter().all(|oracle| oracle.about != diagnosis.rule);
+        let has_own_rule =
+            eraft_sim_pure::oracles::ORACLES.iter().all(|oracle| oracle.about != diagnosis.rule);
         assert!(!diagnosis.is_premise || has_own_rule, "{mutant:?}");
     }
 }

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::process::Command;
 
 use eraft_sim::fuzz::{Source, merge};
-use eraft_sim::outcome::Outcome;
 use eraft_sim::runner::{RunOptions, run};
-use eraft_sim::scenario::Scenario;
-use eraft_sim::schedule::Configuration;
+use eraft_sim_plan::scenario::Scenario;
+use eraft_sim_plan::schedule::Configuration;
+use eraft_sim_pure::outcome::Outcome;
 use tempfile::TempDir;
 
 use crate::browser::{browser, document};

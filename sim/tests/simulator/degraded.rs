@@ -2,9 +2,9 @@
 #![cfg(madsim)]
 
 use eraft_sim::fuzz::Source;
-use eraft_sim::outcome::{Outcome, Verdict};
 use eraft_sim::runner::{RunOptions, run};
-use eraft_sim::scenario::Scenario;
+use eraft_sim_plan::scenario::Scenario;
+use eraft_sim_pure::outcome::{Outcome, Verdict};
 
 const CLUSTER: &str = "[cluster]\nheartbeat_ms = 150\npeer_silence_ms = 2000\n[workload]\noperations = 5\nthink_ms = 400\n\
                        liveness_operations = 1\n[phases]\nsafety_ms = 3000\nliveness_ms = 200\n";

@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use eraft_sim::artifact::RunRequest;
 use eraft_sim::fuzz::Source;
-use eraft_sim::outcome::{Outcome, Verdict};
 use eraft_sim::runner::{Leak, RunOptions, run};
-use eraft_sim::scenario::Scenario;
-use eraft_sim::trace::{Reader, diff};
+use eraft_sim_plan::scenario::Scenario;
+use eraft_sim_pure::outcome::{Outcome, Verdict};
+use eraft_testbed_core::trace::{Reader, diff};
 
 /// The swarms that are run in every way: one group, controllers, and the whole sharded store; with so many seeds.
 const SWARMS: [(&str, u64); 3] = [(KV, 20), (CTRLER, 6), (SHARDKV, 6)];

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use eraft_sim::fuzz::Source;
-use eraft_sim::outcome::{Outcome, Verdict};
 use eraft_sim::runner::{RunOptions, run};
-use eraft_sim::scenario::{Override, Scenario};
+use eraft_sim_plan::scenario::{Override, Scenario};
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::outcome::{Outcome, Verdict};
 use serde::Deserialize;
 
 /// A change of the product or of a scenario changes its runs, so a row that has lost its seed searches this many.

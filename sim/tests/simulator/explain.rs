@@ -4,16 +4,16 @@
 //! `browser.rs` says what happens where there is no browser.
 #![cfg(madsim)]
 
-use crate::browser;
-
 use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use browser::{browser, document, document_with};
-use eraft_sim::trace::{Reader, Record};
+use eraft_testbed_core::trace::{Reader, Record};
 use serde_json::Value;
+
+use crate::browser;
 
 /// A picture is one file that people send each other.
 const PAGE_BYTES_MAX: u64 = 5 << 20;

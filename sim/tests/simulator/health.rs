@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use eraft_sim::fuzz::Source;
-use eraft_sim::outcome::Verdict;
 use eraft_sim::runner::{RunOptions, run};
+use eraft_sim_pure::outcome::Verdict;
 
 /// Runs the first `seeds` seeds of a swarm scenario, and returns the total number of checks of each oracle.
 fn judged(scenario: &str, seeds: u64) -> BTreeMap<String, u64> {

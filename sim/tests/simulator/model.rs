@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use eraft_base::mutants::{CATALOGUE, Layer, MutantId, Mutants};
-use eraft_sim::model::{Brake, Options, Report, run, specs};
-use eraft_sim::outcome::Verdict;
 use eraft_sim_pure::counterexample::Counterexample;
+use eraft_sim_pure::model::{Brake, Options, Report, run, specs};
+use eraft_sim_pure::outcome::Verdict;
 
 use crate::core_mutants::assert_readable;
 

@@ -16,7 +16,7 @@ use eraft_node::service::node::{NodeOptions, serve};
 use eraft_ops::loader::Loader;
 use eraft_ops::members::{self, ChangeOptions};
 use eraft_ops::{Cluster, Connection, Reporter, inspect};
-use eraft_sim::net::{NetConfig, SimNet, madsim_config};
+use eraft_sim_cluster::net::{NetConfig, SimNet, madsim_config};
 use eraft_storage::memory::MemoryVolume;
 use madsim::runtime::{Handle, Runtime};
 

@@ -4,9 +4,9 @@
 use std::path::Path;
 
 use eraft_sim::fuzz::Source;
-use eraft_sim::outcome::Verdict;
 use eraft_sim::runner::{RunOptions, run};
-use eraft_sim::scenario::{ActionKind, Scenario};
+use eraft_sim_plan::scenario::{ActionKind, Scenario};
+use eraft_sim_pure::outcome::Verdict;
 
 /// While one node is down, its disk and that of another node are slow.
 const SLOW: &str = r#"

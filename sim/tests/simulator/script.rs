@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use eraft_sim::fuzz::Source;
-use eraft_sim::outcome::{Outcome, Verdict};
 use eraft_sim::runner::{RunOptions, run};
-use eraft_sim::scenario::Scenario;
+use eraft_sim_plan::scenario::Scenario;
+use eraft_sim_pure::outcome::{Outcome, Verdict};
 
 /// A planted bug shows within so many seeds.
 const SEEDS_MAX: u64 = 200;

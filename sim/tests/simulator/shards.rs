@@ -2,10 +2,10 @@
 //! controllers and of migration is found, by the oracle that is named here.
 
 use eraft_base::mutants::{CATALOGUE, Layer, MutantId, Mutants};
-use eraft_sim::core::{CoreViolation, Options, Verdict};
-use eraft_sim::shards::{ShardsReport, run};
+use eraft_sim_pure::core::{CoreViolation, Options, Verdict};
 use eraft_sim_pure::counterexample::Counterexample;
 use eraft_sim_pure::scope::Scope;
+use eraft_sim_pure::shards::{ShardsReport, run};
 
 /// What finds each bug first, from seed 0 on, and within how many seeds; the catalogue names what finds it most often.
 const EXAM: [(MutantId, &str, u64); 19] = [

@@ -5,10 +5,10 @@ use std::ops::ControlFlow;
 
 use eraft_sim::fuzz::Source;
 use eraft_sim::runner::{RunOptions, run};
-use eraft_sim::scenario::{Action, MessageKind, Scenario};
-use eraft_sim::schedule::Plan;
 use eraft_sim::shrink::{Effort, RUNS_MAX, shrink};
 use eraft_sim::{words, world};
+use eraft_sim_plan::scenario::{Action, MessageKind, Scenario};
+use eraft_sim_plan::schedule::Plan;
 
 const ONE_CLIENT: &str = "
 cluster.nodes = 1

@@ -16,7 +16,7 @@ use std::time::Duration;
 use clap::{Parser, Subcommand};
 use eraft_base::mutants::MutantId;
 use eraft_base::untrusted;
-use eraft_sim::failure::Failure;
+use eraft_testbed_core::failure::Failure;
 
 /// The time for tasks to end after a command.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(2);

@@ -9,16 +9,15 @@ use clap::{Args, ValueEnum};
 use eraft_base::mutants::MutantId;
 use eraft_sim::artifact::shell_word;
 use eraft_sim::fuzz::Source;
-use eraft_sim::outcome::{Verdict, Violation};
-use eraft_sim::scenario::{ActionKind, Scenario, Setting, Step};
-use eraft_sim::schedule::{Configuration, Plan};
+use eraft_sim_plan::scenario::{ActionKind, Model, Scenario, Setting, Step};
+use eraft_sim_plan::schedule::{Configuration, Plan};
+use eraft_sim_pure::outcome::{Verdict, Violation};
 use serde::{Deserialize, Serialize};
 
 use super::{Failure, program};
 use crate::arena::{Arena, Round, Start, keep_logs};
 use crate::deletions::{self, Deletions};
 use crate::delivery;
-use eraft_sim::scenario::Model;
 
 /// The number of seeds whose plans are checked for undeliverable faults before a timed run.
 const SOAK_PLANS: u64 = 100;

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use eraft_base::untrusted;
-use eraft_sim::scenario::Scenario;
-use eraft_sim::scenario::places::Place;
-use eraft_sim::schedule::Plan;
+use eraft_sim_plan::scenario::Scenario;
+use eraft_sim_plan::scenario::places::Place;
+use eraft_sim_plan::schedule::Plan;
 use tokio::sync::mpsc;
 
 use super::{Failure, program};

@@ -14,7 +14,7 @@ use std::time::Duration;
 use clap::Args;
 use eraft_base::untrusted::escaped;
 use eraft_sim::fuzz::Source;
-use eraft_sim::outcome::Verdict;
+use eraft_sim_pure::outcome::Verdict;
 use futures_util::StreamExt as _;
 use indicatif::{ProgressBar, ProgressStyle};
 use rustix::process::{Pid, Signal, kill_process};
@@ -321,7 +321,7 @@ pub(super) async fn execute(arguments: Arguments) -> Result<u8, Failure> {
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
-    use eraft_sim::scenario::Scenario;
+    use eraft_sim_plan::scenario::Scenario;
 
     use super::*;
 

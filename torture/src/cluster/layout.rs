@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use eraft_base::types::NodeId;
 use eraft_launcher::free_ports;
-use eraft_sim::scenario::Cluster;
-use eraft_sim::scenario::places::{self, Place};
+use eraft_sim_plan::scenario::Cluster;
+use eraft_sim_plan::scenario::places::{self, Place};
 
 /// One node.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -16,7 +16,7 @@ use eraft_base::mutants::Mutants;
 use eraft_base::types::NodeId;
 use eraft_env::link::Party;
 use eraft_launcher::{Member, Service, serve};
-use eraft_sim::scenario::places::Place;
+use eraft_sim_plan::scenario::places::Place;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 

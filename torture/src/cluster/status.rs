@@ -9,7 +9,7 @@ use eraft_base::types::NodeId;
 use eraft_env::BoxFuture;
 use eraft_proto::admin::admin_client::AdminClient;
 use eraft_proto::admin::{Status, StatusRequest};
-use eraft_sim::scenario::places::{self, Place};
+use eraft_sim_plan::scenario::places::{self, Place};
 use futures_util::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout};
@@ -131,7 +131,7 @@ pub fn is_led(said: &BTreeMap<NodeId, Status>, nodes: &[NodeId]) -> bool {
 mod tests {
     use std::net::TcpListener;
 
-    use eraft_sim::scenario::Cluster;
+    use eraft_sim_plan::scenario::Cluster;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 //! [`of`] has one match arm per fault, which selects a mechanism. `delivery.rs` derives from that mechanism what is
 //! reported before a run, and `world/faults.rs` executes it.
 
-use eraft_sim::scenario::{Action, RotStore, Shape};
+use eraft_sim_plan::scenario::{Action, RotStore, Shape};
 
 use crate::net::How;
 use crate::shim::{Count, stores_bits};

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use eraft_env::link::Party;
 use eraft_env::random::Draw;
-use eraft_sim::partition::{Parties, Partition};
-use eraft_sim::scenario::Direction;
+use eraft_sim_plan::partition::{Parties, Partition};
+use eraft_sim_plan::scenario::Direction;
 use tokio::sync::watch;
 
 /// TCP repeats a lost packet after this time at the earliest, and after twice as long each further time.
@@ -170,9 +170,10 @@ impl Links {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use eraft_base::types::NodeId;
     use eraft_env::random::Draws;
+
+    use super::*;
 
     fn node(id: u64) -> Party {
         Party::Node(NodeId(id))

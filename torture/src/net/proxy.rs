@@ -174,7 +174,7 @@ mod tests {
 
     use eraft_base::types::NodeId;
     use eraft_env::link::Party;
-    use eraft_sim::partition::Partition;
+    use eraft_sim_plan::partition::Partition;
 
     use super::*;
     use crate::net::Effect;

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use eraft_base::types::NodeId;
 use eraft_env::link::Party;
 use eraft_proto::admin::Status;
-use eraft_sim::partition::Partition;
-use eraft_sim::scenario::places::{self, Place};
+use eraft_sim_plan::partition::Partition;
+use eraft_sim_plan::scenario::places::{self, Place};
 use futures_util::future::join_all;
 use rustix::process::Signal;
 

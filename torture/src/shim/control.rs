@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use eraft_sim::scenario::Stores;
+use eraft_sim_plan::scenario::Stores;
 use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use eraft_env::link::Party;
 use eraft_env::random::Draw;
-use eraft_sim::scenario::places::nodes;
-use eraft_sim::scenario::{Action, RotStore};
+use eraft_sim_plan::scenario::places::nodes;
+use eraft_sim_plan::scenario::{Action, RotStore};
 
 use super::World;
 use crate::delivery::injection::{self, Condition, Injection};
@@ -168,7 +168,7 @@ fn turn_a_bit(path: &Path, draw: &mut Draw) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use eraft_sim::scenario::Stores;
+    use eraft_sim_plan::scenario::Stores;
 
     use super::*;
 

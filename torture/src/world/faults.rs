@@ -9,10 +9,10 @@ use std::time::Duration;
 use eraft_base::types::NodeId;
 use eraft_env::link::Party;
 use eraft_env::random::Draw;
-use eraft_sim::outcome::Hit;
-use eraft_sim::scenario::{Action, places};
-use eraft_sim::schedule::FaultEvent;
 use eraft_sim::words;
+use eraft_sim_plan::scenario::{Action, places};
+use eraft_sim_plan::schedule::FaultEvent;
+use eraft_sim_pure::outcome::Hit;
 use tokio::time::sleep;
 
 use super::World;
@@ -207,7 +207,10 @@ impl World {
         let name = format!("pause of c{number}");
         match is_paused {
             true => {
-                _ = self.net.links.begin(&name, Effect::Cut(eraft_sim::partition::Partition::Isolate(client)))
+                _ = self
+                    .net
+                    .links
+                    .begin(&name, Effect::Cut(eraft_sim_plan::partition::Partition::Isolate(client)))
             }
             false => self.net.links.end(&name),
         }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use eraft_base::types::NodeId;
 use eraft_env::link::Party;
 use eraft_proto::admin::Status;
-use eraft_sim::outcome::{Hit, Violation};
-use eraft_sim::partition::Partition;
-use eraft_sim::scenario::places::{self, Place};
-use eraft_sim::scenario::{Direction, Heal};
+use eraft_sim_plan::partition::Partition;
+use eraft_sim_plan::scenario::places::{self, Place};
+use eraft_sim_plan::scenario::{Direction, Heal};
+use eraft_sim_pure::outcome::{Hit, Violation};
 use tokio::time::{Instant, sleep};
 
 use super::World;

@@ -3,8 +3,8 @@
 
 use eraft_base::types::NodeId;
 use eraft_env::random::Draw;
-use eraft_sim::scenario::ActionKind;
-use eraft_sim::scenario::places::Place;
+use eraft_sim_plan::scenario::ActionKind;
+use eraft_sim_plan::scenario::places::Place;
 
 use super::World;
 use crate::cluster::status;

@@ -20,9 +20,9 @@ use std::time::Duration;
 
 use eraft_client::history::Recorder;
 use eraft_env::random::Draws;
-use eraft_sim::outcome::{Hit, Violation};
-use eraft_sim::scenario::ActionKind;
-use eraft_sim::schedule::Plan;
+use eraft_sim_plan::scenario::ActionKind;
+use eraft_sim_plan::schedule::Plan;
+use eraft_sim_pure::outcome::{Hit, Violation};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};

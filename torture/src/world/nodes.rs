@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft_sim::outcome::Violation;
+use eraft_sim_pure::outcome::Violation;
 use tokio::time::sleep;
 
 use super::World;

@@ -8,10 +8,10 @@ use eraft_base::types::{GroupId, NodeId};
 use eraft_env::link::Party;
 use eraft_env::random::Draw;
 use eraft_machine::ctrler::SHARDS_DEFAULT;
-use eraft_sim::outcome::{Hit, Violation};
-use eraft_sim::scenario::places::{self, Place};
-use eraft_sim::scenario::{ActionKind, Command, CommandKind};
-use eraft_sim::schedule::{FaultEvent, Placed};
+use eraft_sim_plan::scenario::places::{self, Place};
+use eraft_sim_plan::scenario::{ActionKind, Command, CommandKind};
+use eraft_sim_plan::schedule::{FaultEvent, Placed};
+use eraft_sim_pure::outcome::{Hit, Violation};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 

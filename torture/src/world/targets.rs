@@ -3,8 +3,8 @@
 use eraft_base::types::NodeId;
 use eraft_env::link::Party;
 use eraft_env::random::Draw;
-use eraft_sim::partition::Partition;
-use eraft_sim::scenario::{Present, Shape, Target};
+use eraft_sim_plan::partition::Partition;
+use eraft_sim_plan::scenario::{Present, Shape, Target};
 use futures_util::future::join_all;
 
 use super::World;

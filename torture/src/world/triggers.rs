@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use eraft_base::types::NodeId;
 use eraft_proto::admin::Status;
-use eraft_sim::scenario::Trigger;
-use eraft_sim::scenario::places::Place;
+use eraft_sim_plan::scenario::Trigger;
+use eraft_sim_plan::scenario::places::Place;
 use tokio::time::{Instant, sleep};
 
 use super::World;
@@ -162,8 +162,9 @@ impl World {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use eraft_proto::admin::ShardStatus;
+
+    use super::*;
 
     #[test]
     fn a_line_of_the_log_tells_what_happened() {

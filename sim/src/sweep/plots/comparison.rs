@@ -1,8 +1,9 @@
 //! A metric with its confidence interval: against the swept setting if that is a number, and otherwise for each variant.
 
+use eraft_sim_plan::scenario::Override;
+
 use super::chart::{Axis, Chart, GREY, color};
 use super::{Measured, label};
-use crate::scenario::Override;
 use crate::sweep::Variant;
 use crate::sweep::row::METRICS;
 use crate::sweep::statistics::{Estimate, Statistic};

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use eraft_base::types::NodeId;
 use eraft_proto::raft::HardState;
+use eraft_sim_cluster::disk::Inventory;
+use eraft_sim_oracles::observer::applies_to;
+use eraft_sim_pure::oracles::RESOURCE_DISK;
 use eraft_sim_pure::statement;
 use prost::Message as _;
 
 use super::Checks;
-use crate::disk::Inventory;
-use crate::observer::applies_to;
-use crate::scenario::oracles::RESOURCE_DISK;
 
 /// A node has a few small files, such as its identity and the pointer to its state store.
 const FILES_MAX: usize = 8;

@@ -13,21 +13,21 @@ use eraft_machine::DRIVER_PREFIX;
 use eraft_machine::session::SESSION_PREFIX;
 use eraft_node::replica::Options;
 use eraft_proto::kv::Session;
+use eraft_sim_cluster::net::HeldStream;
+use eraft_sim_cluster::world::End;
+use eraft_sim_oracles::observer::{NodeView, applies_to};
+use eraft_sim_plan::scenario::ActionKind;
+use eraft_sim_plan::scenario::places::{self, Place};
 use eraft_sim_pure::allowances::Allowance;
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::invariants::shards::DataKey;
+use eraft_sim_pure::oracles::RESOURCE_IDLE;
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
 use prost::Message as _;
 
 use super::Checks;
 use super::disk_usage::obsolete_files;
-use crate::invariants::shards::DataKey;
-use crate::net::HeldStream;
-use crate::observer::{NodeView, applies_to};
-use crate::scenario::ActionKind;
-use crate::scenario::oracles::RESOURCE_IDLE;
-use crate::scenario::places::{self, Place};
-use eraft_sim_cluster::world::End;
 
 /// The duration of one measurement.
 const WINDOW_MS: u64 = 2_000;

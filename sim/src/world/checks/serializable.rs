@@ -2,15 +2,14 @@
 
 use eraft_checker::Options;
 use eraft_checker::transactions::{Consistency, Error, History, HistoryBuilder, MicroOp, Report, Verdict};
+use eraft_sim_oracles::observer::wording;
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::oracles::{TXN_SERIALIZABLE, TXN_UNPROVED};
 use eraft_sim_pure::statement;
 use eraft_sim_workloads::{ListCall, ListOp};
 
 use super::Checks;
-
-use crate::observer::wording;
-use crate::scenario::oracles::{TXN_SERIALIZABLE, TXN_UNPROVED};
 
 impl Checks<'_> {
     /// `name` describes the call with a number.

@@ -8,6 +8,11 @@ use std::time::Duration;
 use eraft_base::types::{GroupId, NodeId, ShardId};
 use eraft_client::history::{Operation, OperationResult};
 use eraft_client::{Client, Outcome};
+use eraft_sim_cluster::world::{World, is_led};
+use eraft_sim_oracles::observer::NodeView;
+use eraft_sim_plan::partition::Partition;
+use eraft_sim_plan::scenario::{Action, Direction, Shape, Step, Target};
+use eraft_sim_plan::schedule::{FaultEvent, Plan};
 use madsim::runtime::NodeHandle;
 use madsim::task::JoinHandle;
 
@@ -15,13 +20,8 @@ use super::counts::Counts;
 use super::placement::Placements;
 use super::probe::{Probe, Proposed};
 use super::{POLL_INTERVAL, Script};
-use crate::observer::NodeView;
-use crate::partition::Partition;
-use crate::scenario::{Action, Direction, Shape, Step, Target};
-use crate::schedule::{FaultEvent, Plan};
 use crate::script::{Backend, Checked, OutcomeSlot, Role, StepResult};
-use crate::world::Run;
-use eraft_sim_cluster::world::{World, is_led};
+use crate::world::Simulation;
 
 /// The names of the faults that degrade the network.
 const LOSS: &str = "script loss";
@@ -36,8 +36,8 @@ const REORDER_RATE: f64 = 0.2;
 const REORDER_MS: u64 = 700;
 
 /// The simulated cluster, and the state of the steps that only the simulator runs.
-pub(super) struct Simulation {
-    pub(super) run: Arc<Run>,
+pub(super) struct Simulated {
+    pub(super) run: Arc<Simulation>,
     pub(super) world: Arc<World>,
     pub(super) probe: Arc<Probe>,
     pub(super) proposed: Proposed,
@@ -46,8 +46,8 @@ pub(super) struct Simulation {
     pub(super) placements: Placements,
 }
 
-impl Simulation {
-    pub(super) fn new(run: &Arc<Run>) -> Self {
+impl Simulated {
+    pub(super) fn new(run: &Arc<Simulation>) -> Self {
         let world = &run.world;
         Self {
             run: run.clone(),
@@ -108,7 +108,7 @@ impl Script {
     }
 }
 
-impl Backend for Simulation {
+impl Backend for Simulated {
     const POLL_INTERVAL: Duration = POLL_INTERVAL;
     const TIMEOUT_MIN: Duration = Duration::ZERO;
 

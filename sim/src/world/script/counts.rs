@@ -1,12 +1,12 @@
 //! Script counters, and assertions about sizes.
 
 use eraft_base::types::Index;
+use eraft_sim_cluster::world::World;
+use eraft_sim_plan::scenario::Step;
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;
 
 use super::Checked;
-use crate::scenario::Step;
-use eraft_sim_cluster::world::World;
 
 /// The counters at the script's mark.
 #[derive(Clone, Copy, Debug, Default)]

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use eraft_base::types::NodeId;
+use eraft_sim_cluster::world::World;
+use eraft_sim_plan::scenario::Loss;
 use madsim::time::sleep;
 
 use super::probe::Probe;
 use super::{Checked, Script};
-use crate::scenario::Loss;
-use eraft_sim_cluster::world::World;
 
 /// Figure 8 keeps at least this many nodes connected.
 const CONNECTED_MIN: usize = 3;

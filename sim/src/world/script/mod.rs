@@ -18,17 +18,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eraft_env::random::Draws;
+use eraft_sim_plan::scenario::{Names, Step};
 use eraft_sim_pure::diagnosis::Client;
+use eraft_sim_pure::oracles::SCRIPT;
 use eraft_sim_pure::statement;
 use futures_util::future::{Either, select};
 use madsim::time::sleep;
 
-use crate::scenario::oracles::SCRIPT;
-use crate::scenario::{Names, Step};
 use crate::script::{Checked, Interpreter};
-
-use crate::world::Run;
-use backend::Simulation;
+use crate::world::Simulation;
+use backend::Simulated;
 
 /// The time limit for a whole script.
 const SCRIPT_TIME_MAX: Duration = Duration::from_secs(120);
@@ -36,13 +35,13 @@ const SCRIPT_TIME_MAX: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A script that runs in the simulator.
-type Script = Interpreter<Simulation>;
+type Script = Interpreter<Simulated>;
 
 /// Runs the steps of the world's plan. If a step fails, the run ends and this function never returns.
-pub(crate) async fn run(run: &Arc<Run>) {
+pub(crate) async fn run(run: &Arc<Simulation>) {
     let world = &run.world;
     let names = Names::new(world.places(), Draws::new(world.seed, "script").site("script", 0));
-    let mut script = Script::new(Simulation::new(run), names);
+    let mut script = Script::new(Simulated::new(run), names);
     let running = Box::pin(script.run_and_verify(&world.plan.steps));
     let result = match select(running, Box::pin(sleep(SCRIPT_TIME_MAX))).await {
         Either::Left((result, _)) => result,

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_machine::ctrler::Config;
+use eraft_sim_operators::{Answer, Operator, Operators};
+use eraft_sim_plan::scenario::{CommandKind, Step, places};
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;
 use futures_util::future::join_all;
@@ -13,9 +15,7 @@ use madsim::runtime::NodeHandle;
 use madsim::time::timeout;
 
 use super::Checked;
-use super::backend::Simulation;
-use crate::scenario::{CommandKind, Step, places};
-use eraft_sim_operators::{Answer, Operator, Operators};
+use super::backend::Simulated;
 
 /// Numbers of a script's operators begin after this; those of the scenario's stay below.
 const NUMBER_BASE: u64 = places::OPERATORS + 50;
@@ -41,7 +41,7 @@ pub(super) struct Placements {
     seen: BTreeMap<ConfigNum, Config>,
 }
 
-impl Simulation {
+impl Simulated {
     pub(super) async fn placement_step(&mut self, step: &Step) -> Checked {
         match step {
             Step::Operate { commands, at_once, refused, within_ms } => {

@@ -16,6 +16,9 @@ use eraft_node::replica::Decision;
 use eraft_proto::kv::{
     Append, ClientId, Command, Execute, Mutation, OpenSession, command, mutation, mutation_result,
 };
+use eraft_sim_cluster::world::World;
+use eraft_sim_oracles::observer::wording;
+use eraft_sim_plan::scenario::Step;
 use eraft_sim_pure::diagnosis::{Statement, Value};
 use eraft_sim_pure::statement;
 use futures_util::future::join_all;
@@ -24,9 +27,6 @@ use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 
 use super::{Checked, POLL_INTERVAL, Script, until};
-use crate::observer::wording;
-use crate::scenario::Step;
-use eraft_sim_cluster::world::World;
 
 /// The probe's session.
 const PROBE: ClientId = ClientId { high: 0x70_726f_6265, low: 0 };

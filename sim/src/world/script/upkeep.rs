@@ -7,11 +7,11 @@ use std::time::Duration;
 use eraft_base::types::{Index, NodeId};
 use eraft_client::Outcome;
 use eraft_client::history::{Operation, OperationResult};
+use eraft_sim_plan::scenario::Step;
 use eraft_sim_pure::statement;
 use madsim::time::{Instant, sleep};
 
 use super::{Checked, POLL_INTERVAL, Script};
-use crate::scenario::Step;
 
 /// The key whose value `turn_bit` corrupts. No other client reads it.
 const TURNED: &str = "a bit of this turns";

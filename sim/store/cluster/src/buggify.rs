@@ -20,12 +20,12 @@ use eraft_env::claims::{Claim, Receipt};
 use eraft_env::link::Party;
 use eraft_env::random::Draws;
 use eraft_proto::kv::Request;
+use eraft_sim_oracles::observer::Watcher;
+use eraft_sim_plan::schedule::Configuration;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::disk::DiskSim;
-use crate::observer::Watcher;
-use crate::schedule::Configuration;
 use parking::Parking;
-use parking_lot::{Mutex, MutexGuard};
 
 /// The points of one run.
 pub struct Points {

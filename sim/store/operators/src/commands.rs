@@ -9,17 +9,17 @@ use eraft_base::types::{ConfigNum, GroupId, NodeId};
 use eraft_client::{Client, ClientOptions, ErrorCode, Found, Outcome, Which};
 use eraft_proto::ctrler::change::Change as Of;
 use eraft_proto::ctrler::{Change, Create, Group, GroupIds, Groups, Move};
+use eraft_sim_cluster::world::{AGAIN, Phase};
+use eraft_sim_oracles::observer::wording;
+use eraft_sim_plan::scenario::places::{self, Place};
+use eraft_sim_plan::scenario::{Command, CommandKind};
 use eraft_sim_pure::diagnosis::Violation;
+use eraft_sim_pure::invariants::configs::{Asked, Told};
 use eraft_sim_pure::statement;
 use madsim::runtime::NodeHandle;
 use madsim::task::JoinHandle;
 
 use super::Operators;
-use crate::invariants::configs::{Asked, Told};
-use crate::observer::wording;
-use crate::scenario::places::{self, Place};
-use crate::scenario::{Command, CommandKind};
-use crate::world::{AGAIN, Phase};
 
 /// One attempt at one controller takes at most this, and at most a third of the command's deadline.
 const ATTEMPT_MS_MAX: u64 = 1_000;

@@ -13,12 +13,12 @@ use eraft_base::types::{GroupId, NodeId};
 use eraft_env::random::Draw;
 use eraft_node::replica::members::Change;
 use eraft_proto::admin::Status;
+use eraft_sim_plan::scenario::ActionKind;
+use eraft_sim_plan::scenario::places::{self, Place};
+use eraft_sim_plan::schedule::FaultEvent;
 use eraft_sim_pure::statement;
 
 use super::Operators;
-use crate::scenario::ActionKind;
-use crate::scenario::places::{self, Place};
-use crate::schedule::FaultEvent;
 
 /// The time after which an operator gives up on a new member that cannot vote yet, and leaves it as it is.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -11,6 +11,10 @@ use eraft_base::types::{ConfigNum, GroupId};
 use eraft_env::buggify::Point;
 use eraft_env::random::Draw;
 use eraft_machine::ctrler::Config;
+use eraft_sim_cluster::world::AGAIN;
+use eraft_sim_plan::scenario::places::Place;
+use eraft_sim_plan::scenario::{ActionKind, CommandKind, places};
+use eraft_sim_plan::schedule::{FaultEvent, Placed};
 use eraft_sim_pure::diagnosis::Violation;
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
@@ -18,10 +22,6 @@ use madsim::runtime::NodeHandle;
 
 use super::Operators;
 use super::commands::{Answer, Operator};
-use crate::scenario::places::Place;
-use crate::scenario::{ActionKind, CommandKind, places};
-use crate::schedule::{FaultEvent, Placed};
-use crate::world::AGAIN;
 
 /// The number of the operator that makes the schedule's changes.
 const STEWARD: u64 = places::OPERATORS + 99;

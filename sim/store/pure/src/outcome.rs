@@ -10,8 +10,8 @@ pub use measurements::{Ending, MeasuredOperation, Measurements, Traffic};
 
 use crate::coverage::Coverage;
 pub use crate::diagnosis::Violation;
-use crate::digest::{Checkpoint, Trail};
-use crate::trace::Record;
+use eraft_testbed_core::digest::{Checkpoint, Trail};
+use eraft_testbed_core::trace::Record;
 
 /// The results of one run.
 #[derive(Clone, Debug, PartialEq)]

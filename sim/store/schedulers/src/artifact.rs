@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use eraft_base::mutants::Mutants;
 use eraft_sim_pure::counterexample::{Counterexample, Replay};
 use eraft_sim_pure::diagnosis::violation::keys;
-use eraft_sim_pure::digest::hex;
 use eraft_sim_pure::outcome::Violation;
+use eraft_testbed_core::digest::hex;
 use eraft_testbed_core::files::{self, ArtifactError, file_word, malformed_at};
 use serde::{Deserialize, Serialize};
 

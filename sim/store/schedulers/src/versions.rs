@@ -1,6 +1,6 @@
 //! Identifies the build that wrote an artifact.
 
-use eraft_sim_pure::trace::TRACE_VERSION;
+use eraft_testbed_core::trace::TRACE_VERSION;
 use serde::{Deserialize, Serialize};
 
 /// The version of the artifact format.

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use eraft_client::{Client, ClientOptions};
 use eraft_env::link::Party;
+use eraft_sim_cluster::world::CLIENT_ATTEMPT_MS_MAX;
+use eraft_sim_plan::scenario::places;
 
 use super::arrivals::Arrivals;
 use super::gateway;
 use super::workload::{self, Progress, Work};
 use crate::Clients;
-use crate::scenario::places;
-use crate::world::CLIENT_ATTEMPT_MS_MAX;
 
 /// What the scenario knows of a client.
 pub(crate) struct ClientState {
@@ -147,7 +147,7 @@ impl Clients {
     }
 
     fn progress(&self, number: u64) -> Progress {
-        let own = |lists: &[Vec<crate::schedule::Operation>]| {
+        let own = |lists: &[Vec<eraft_sim_plan::schedule::Operation>]| {
             let list = usize::try_from(number - 1).ok().and_then(|place| lists.get(place));
             list.cloned().unwrap_or_default()
         };

@@ -16,15 +16,15 @@ use eraft_proto::kv::{self as pb, RefusedReason, mutation, reply, request::Opera
 use eraft_proto::raft::{GroupIdentity, Identities};
 use eraft_proto::shardkv::{ConfirmRequest, Pull, TenureId};
 use eraft_proto::txn::{self, step::Kind};
+use eraft_sim_cluster::net::Partition;
+use eraft_sim_cluster::world::{End, World};
+use eraft_sim_oracles::observer::wording;
+use eraft_sim_plan::scenario::places::{self, Place};
+use eraft_sim_pure::oracles::FENCING_GUARDS;
 use eraft_sim_pure::statement;
 use futures_util::future::{join, join_all};
 use madsim::time::{sleep, timeout};
 
-use crate::net::Partition;
-use crate::observer::wording;
-use crate::scenario::oracles::FENCING_GUARDS;
-use crate::scenario::places::{self, Place};
-use crate::world::{End, World};
 use crate::{Clients, raw};
 
 /// The caller's number as a client, which no other client has.

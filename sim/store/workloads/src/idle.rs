@@ -13,16 +13,16 @@ use eraft_client::{Client, ClientOptions};
 use eraft_env::Env;
 use eraft_env::link::Party;
 use eraft_env::random::Draw;
+use eraft_sim_cluster::net::LinkConfig;
+use eraft_sim_cluster::world::{Phase, World};
+use eraft_sim_oracles::observer::wording;
+use eraft_sim_plan::scenario::{ActionKind, places};
+use eraft_sim_plan::schedule::FaultEvent;
 use eraft_sim_pure::diagnosis::Key;
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
 
 use super::Clients;
-use crate::net::LinkConfig;
-use crate::observer::wording;
-use crate::scenario::{ActionKind, places};
-use crate::schedule::FaultEvent;
-use crate::world::{Phase, World};
 
 /// The numbers of the idle clients, and the one of all new clients. No client of the workload has them.
 const IDLE_NUMBERS: std::ops::Range<u64> = 66..98;

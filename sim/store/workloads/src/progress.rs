@@ -13,17 +13,17 @@ use eraft_client::store::{Op, Transaction};
 use eraft_client::{Client, ClientOptions, Store};
 use eraft_env::Env;
 use eraft_env::link::Party;
+use eraft_sim_cluster::world::{Degradation, World, is_led};
+use eraft_sim_oracles::observer::wording;
+use eraft_sim_plan::scenario::places::{self, Place};
 use eraft_sim_pure::allowances::Allowance;
 use eraft_sim_pure::diagnosis::{Statement, Violation};
+use eraft_sim_pure::oracles::AVAILABILITY_PROGRESS;
 use eraft_sim_pure::statement;
 use madsim::runtime::NodeHandle;
 use madsim::time::sleep;
 
 use super::Clients;
-use crate::observer::wording;
-use crate::scenario::oracles::AVAILABILITY_PROGRESS;
-use crate::scenario::places::{self, Place};
-use crate::world::{Degradation, World, is_led};
 
 /// The numbers of the probing clients. No other client has a machine with one of them.
 const OLD_NUMBER: u64 = 95;

@@ -10,10 +10,9 @@ use eraft_env::{incoming, outgoing};
 use eraft_proto::FORMAT_VERSION;
 use eraft_proto::kv::kv_client::KvClient;
 use eraft_proto::kv::{self as pb, reply};
+use eraft_sim_cluster::world::World;
 use futures_util::{StreamExt as _, stream};
 use prost::Message as _;
-
-use crate::world::World;
 
 /// Sends `requests`, each with the identities that it names, from `client` on a new stream to `node`. Returns their outcomes in the
 /// same order. An outcome is `None` if the stream has ended without it.

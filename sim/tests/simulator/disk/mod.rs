@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use eraft_base::types::NodeId;
 use eraft_machine::view::Batch;
-use eraft_sim::disk::{DiskConfig, DiskSim, Failure, SimVolume};
+use eraft_sim_cluster::disk::{DiskConfig, DiskSim, Failure, SimVolume};
 use eraft_storage::suite::{self, End, Harness};
 use eraft_storage::{StorageError, Store, Volume};
 use madsim::runtime::{Handle, NodeHandle, Runtime};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use eraft_base::mutants::Mutants;
 use eraft_env::random::{Draw, Draws};
-use eraft_sim::net::madsim_config;
+use eraft_sim_cluster::net::madsim_config;
 use eraft_testbed_core::seeds::Seeds;
 use madsim::runtime::{Handle, NodeHandle, Runtime};
 use madsim::time::{Instant, sleep, timeout};

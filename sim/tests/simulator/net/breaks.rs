@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use eraft_base::types::NodeId;
 use eraft_env::link::{Channel, Hook};
-use eraft_sim::net::{IN_FLIGHT_FRAMES_MAX, Partition, SimNet};
+use eraft_sim_cluster::net::{IN_FLIGHT_FRAMES_MAX, Partition, SimNet};
 use futures_util::StreamExt;
 use madsim::time::{sleep, timeout};
 

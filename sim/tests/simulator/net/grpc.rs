@@ -7,7 +7,7 @@ use eraft_env::link::{Channel, Frames, Hook};
 use eraft_proto::raft::Frame;
 use eraft_proto::raft::raft_client::RaftClient;
 use eraft_proto::raft::raft_server::{Raft, RaftServer};
-use eraft_sim::net::SimNet;
+use eraft_sim_cluster::net::SimNet;
 use futures_util::{StreamExt, future, stream};
 use madsim::runtime::Handle;
 use madsim::time::{sleep, timeout};

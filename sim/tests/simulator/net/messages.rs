@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eraft_env::link::{Channel, Hook, Route};
-use eraft_sim::net::{MessageEvent, Outcome, Partition, SimNet};
-use eraft_sim::timing::Spread;
+use eraft_sim_cluster::net::{MessageEvent, Outcome, Partition, SimNet};
+use eraft_sim_cluster::timing::Spread;
 use futures_util::{StreamExt, future, stream};
 use madsim::time::sleep;
 use parking_lot::Mutex;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use eraft_base::mutants::MutantId;
 use eraft_sim::fuzz::{Line, Source};
-use eraft_sim::outcome::{Verdict, Violation};
+use eraft_sim_pure::outcome::{Verdict, Violation};
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -171,7 +171,7 @@ mod tests {
     use std::fs;
 
     use clap::Parser as _;
-    use eraft_sim::scenario::Scenario;
+    use eraft_sim_plan::scenario::Scenario;
 
     use super::*;
 

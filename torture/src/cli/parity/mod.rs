@@ -12,7 +12,7 @@ use std::time::Instant;
 use clap::Args;
 use eraft_base::mutants::MutantId;
 use eraft_sim::fuzz::Source;
-use eraft_sim::outcome::Verdict;
+use eraft_sim_pure::outcome::Verdict;
 use futures_util::StreamExt as _;
 
 use super::Failure;

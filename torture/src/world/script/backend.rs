@@ -10,10 +10,10 @@ use eraft_client::history::{Operation, OperationResult};
 use eraft_client::{Client, Outcome};
 use eraft_env::link::Party;
 use eraft_proto::admin::Status;
-use eraft_sim::partition::Partition;
-use eraft_sim::scenario::{Direction, Step};
-use eraft_sim::schedule::Plan;
 use eraft_sim::script::{Backend, Interpreter, OutcomeSlot, Role, StepResult};
+use eraft_sim_plan::partition::Partition;
+use eraft_sim_plan::scenario::{Direction, Step};
+use eraft_sim_plan::schedule::Plan;
 use tokio::task::{AbortHandle, JoinHandle};
 
 use crate::cluster::status;

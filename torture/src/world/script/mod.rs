@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use eraft_base::types::NodeId;
 use eraft_proto::admin::Status;
-use eraft_sim::outcome::Violation;
-use eraft_sim::scenario::oracles::SCRIPT;
-use eraft_sim::scenario::{CommandKind, Names, Step, places};
 use eraft_sim::script::{Deadline, Interpreter, StepResult};
+use eraft_sim_plan::scenario::{CommandKind, Names, Step, places};
+use eraft_sim_pure::oracles::SCRIPT;
+use eraft_sim_pure::outcome::Violation;
 
 use super::World;
 use backend::Processes;

@@ -12,12 +12,11 @@ use eraft_env::BoxFuture;
 use eraft_env::buggify::Point;
 use eraft_env::link::Party;
 use eraft_env::random::Draw;
+use eraft_sim_oracles::observer::{Overtaker, Watcher};
+use eraft_sim_plan::scenario::places;
+use eraft_sim_plan::schedule::Configuration;
 use madsim::time::TimeHandle;
 use parking_lot::Mutex;
-
-use crate::observer::{Overtaker, Watcher};
-use crate::scenario::places;
-use crate::schedule::Configuration;
 
 const WINDOW_MS: u64 = 250;
 /// A parked task stalls its client or its shard, so a longer wait would leave too little of a dense run.

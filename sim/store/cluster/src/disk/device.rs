@@ -17,6 +17,10 @@ use bytes::Bytes;
 use eraft_base::types::NodeId;
 use eraft_env::random::Draws;
 use eraft_machine::view::Batch;
+use eraft_sim_oracles::observer::logs;
+use eraft_sim_plan::scenario::places;
+use eraft_sim_plan::scene::Stage;
+use eraft_sim_plan::scene::label::REMARK;
 use eraft_storage::StorageError;
 use madsim::time::TimeHandle;
 use parking_lot::{Mutex, MutexGuard};
@@ -24,10 +28,6 @@ use parking_lot::{Mutex, MutexGuard};
 use super::DiskConfig;
 use super::capacity::Capacity;
 use super::fault::{DiskCounters, Failure, Wrong, Wrongs};
-use crate::observer::logs;
-use crate::scenario::places;
-use crate::scene::Stage;
-use crate::scene::label::REMARK;
 
 /// How much of a batch the account of a run shows.
 const KEYS_SHOWN: usize = 3;

@@ -41,7 +41,8 @@ pub use fault::{DiskCounters, Failure};
 pub use inventory::Inventory;
 pub use volume::SimVolume;
 
-use crate::scene::Stage;
+use eraft_sim_plan::scene::Stage;
+
 use crate::timing::Spread;
 use device::{Device, Directory, State};
 use trouble::Death;

@@ -63,7 +63,7 @@ pub struct NoticeConfig {
 impl Default for NoticeConfig {
     fn default() -> Self {
         Self {
-            process_death: Spread::millis(1, 5, crate::schedule::DEATH_NOTICE_MS_MAX),
+            process_death: Spread::millis(1, 5, eraft_sim_plan::schedule::DEATH_NOTICE_MS_MAX),
             silence: Spread::millis(500, 60_000, 900_000),
             connect_timeout: Spread::millis(500, 1_000, 3_000),
         }

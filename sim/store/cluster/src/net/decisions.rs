@@ -11,15 +11,14 @@ use bytes::Bytes;
 use eraft_env::frames::Joiner;
 use eraft_env::link::{Channel, Party, Route};
 use eraft_proto::kv;
+use eraft_sim_plan::scenario::fault::{Decision, Effect};
+use eraft_sim_plan::scenario::places::Place;
+use eraft_sim_plan::scenario::{Direction, MessageKind};
+use eraft_sim_plan::scene::traffic::{Log, Message, Numbering, Sent};
+use eraft_sim_plan::scene::{Stage, label};
 use prost::Message as _;
 use tokio::sync::oneshot;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-use crate::scenario::fault::{Decision, Effect};
-use crate::scenario::places::Place;
-use crate::scenario::{Direction, MessageKind};
-use crate::scene::traffic::{Log, Message, Numbering, Sent};
-use crate::scene::{Stage, label};
 
 /// A decision that waits for its message.
 struct Pending {

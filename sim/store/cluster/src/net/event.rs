@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eraft_env::link::{Party, Route};
-
-use crate::scenario::places;
+use eraft_sim_plan::scenario::places;
 
 /// The outcome of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -131,11 +130,11 @@ pub(super) fn name(party: Party) -> String {
 
 #[cfg(test)]
 mod tests {
+    use Outcome::{Cut, Delivered, Duplicated};
     use eraft_base::types::NodeId;
     use eraft_env::link::Channel;
 
     use super::*;
-    use Outcome::{Cut, Delivered, Duplicated};
 
     /// Returns the ordinals of the selected records.
     fn selected(records: &[(u64, Outcome)]) -> Vec<u64> {

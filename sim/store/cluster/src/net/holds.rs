@@ -11,6 +11,8 @@ use eraft_base::types::{NodeId, ShardId};
 use eraft_env::link::{Channel, Party, Route};
 use eraft_env::random::Draw;
 use eraft_proto::kv::{self, RefusedReason, done, reply, request};
+use eraft_sim_plan::scenario::places::Place;
+use eraft_sim_plan::scene::label;
 
 use super::SimNet;
 use super::decisions::decode;
@@ -18,8 +20,6 @@ use super::event::Outcome;
 use super::state::State;
 use super::wire::Flying;
 use super::wires::WireId;
-use crate::scenario::places::Place;
-use crate::scene::label;
 
 /// The state that a control message describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -58,17 +58,18 @@ use madsim::time::{TimeHandle, sleep};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
-pub use crate::partition::{Parties, Partition};
 pub use census::HeldStream;
 pub use config::{LinkConfig, NetConfig, NoticeConfig, madsim_config};
+pub use eraft_sim_plan::partition::{Parties, Partition};
 pub(crate) use event::Originals;
 pub use event::{MessageEvent, NetCounters, Outcome, Sink};
 pub(crate) use holds::Topic;
 pub use wire::IN_FLIGHT_FRAMES_MAX;
 
-use crate::scenario::fault::Decision;
-use crate::scenario::{Direction, places};
-use crate::scene::Stage;
+use eraft_sim_plan::scenario::fault::Decision;
+use eraft_sim_plan::scenario::{Direction, places};
+use eraft_sim_plan::scene::Stage;
+
 use ends::{Inbound, Outbound};
 use event::name;
 use state::{Death, State};

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use eraft_env::link::{Channel, Party, Route};
 use eraft_env::random::Draws;
+use eraft_sim_plan::partition::Partition;
 use madsim::time::TimeHandle;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -20,7 +21,6 @@ use super::event::{MessageEvent, NetCounters, Outcome, Sink, name};
 use super::holds::Holds;
 use super::wire::{Break, BreakKind, SpeedChange, Wire};
 use super::wires::{WireId, Wires};
-use crate::partition::Partition;
 use crate::timing::Spread;
 
 /// Streams that no receiver ever took up are forgotten after this time.
@@ -91,13 +91,13 @@ impl Link {
 
 /// Counts and the record of messages.
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(super) struct NetLedger {
     pub(super) counters: NetCounters,
     pub(super) sent_bytes: u64,
     pub(super) sink: Option<Sink>,
 }
 
-impl Ledger {
+impl NetLedger {
     pub(super) fn record(
         &mut self,
         at: Duration,
@@ -126,7 +126,7 @@ pub(super) struct State {
     pub(super) time: TimeHandle,
     pub(super) draws: Draws,
     pub(super) config: NetConfig,
-    pub(super) ledger: Ledger,
+    pub(super) ledger: NetLedger,
     pub(super) decisions: Decisions,
     pub(super) holds: Holds,
     pub(super) links: Vec<Link>,
@@ -147,7 +147,7 @@ impl State {
             time,
             draws: crate::reseed::draws(seed, "net"),
             config,
-            ledger: Ledger::default(),
+            ledger: NetLedger::default(),
             decisions: Decisions::default(),
             holds: Holds::default(),
             links: Vec::new(),
@@ -412,7 +412,7 @@ fn between(wires: &mut Wires, one: Party, other: Party) -> impl Iterator<Item = 
 }
 
 /// Cuts the way of `wire`: messages in flight are lost, or wait if the stream is a sequence.
-pub(super) fn cut_wire(wire: &mut Wire, ledger: &mut Ledger, now: Duration, silence_ends: Duration) {
+pub(super) fn cut_wire(wire: &mut Wire, ledger: &mut NetLedger, now: Duration, silence_ends: Duration) {
     wire.cut = true;
     let sequence = wire.route.channel == Channel::Snapshot;
     let mut kind = sequence.then_some(BreakKind::UnlessHealed);
@@ -432,7 +432,7 @@ pub(super) fn cut_wire(wire: &mut Wire, ledger: &mut Ledger, now: Duration, sile
 }
 
 /// Drops everything in flight on `wire`.
-pub(super) fn drop_all(wire: &mut Wire, ledger: &mut Ledger, now: Duration) {
+pub(super) fn drop_all(wire: &mut Wire, ledger: &mut NetLedger, now: Duration) {
     wire.bytes = 0;
     for message in std::mem::take(&mut wire.flying) {
         ledger.record(now, wire.route, message.name(), &message.bytes, Outcome::Broken);

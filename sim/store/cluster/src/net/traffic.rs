@@ -11,13 +11,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use eraft_env::link::{Channel, Party, Route};
 use eraft_env::random::Draw;
+use eraft_sim_plan::scenario::fault::Effect;
 
 use super::config::LinkConfig;
 use super::event::{Outcome, name};
 use super::state::{Death, State, drop_all};
 use super::wire::{Break, BreakKind, Flying, Wire};
 use super::wires::WireId;
-use crate::scenario::fault::Effect;
 
 /// What the sender's side of a stream has to do.
 pub(super) enum Turn {

@@ -8,10 +8,10 @@ use eraft_env::Env;
 use eraft_env::buggify::Buggify;
 use eraft_env::link::Party;
 use eraft_env::timers::Clock;
+use eraft_sim_plan::scenario::places::{self, Place};
 use madsim::runtime::NodeHandle;
 
 use super::World;
-use crate::scenario::places::{self, Place};
 
 /// One attempt at one node takes at most this, and at most a third of the operation's deadline.
 pub const CLIENT_ATTEMPT_MS_MAX: u64 = 1_000;

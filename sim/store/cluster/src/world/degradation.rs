@@ -5,10 +5,9 @@ use std::fmt;
 use std::time::Duration;
 
 use eraft_base::types::NodeId;
+use eraft_sim_plan::scenario::places::{self, Place};
+use eraft_sim_plan::schedule::Configuration;
 use eraft_sim_pure::exemptions::Exemption;
-
-use crate::scenario::places::{self, Place};
-use crate::schedule::Configuration;
 
 /// A log write may queue behind the previous log write, a flush and the removal of a store.
 const QUEUED_WRITES: u32 = 4;
@@ -159,9 +158,10 @@ impl fmt::Display for Degradation {
 
 #[cfg(test)]
 mod tests {
+    use eraft_sim_plan::scenario::Scenario;
+    use eraft_sim_plan::schedule::Plan;
+
     use super::*;
-    use crate::scenario::Scenario;
-    use crate::schedule::Plan;
 
     /// A group of three with `peer_silence_ms = 1000`, whose first nodes have these link delays.
     fn with_links(delays_ms: &[u64]) -> Degradation {

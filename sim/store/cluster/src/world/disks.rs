@@ -1,12 +1,12 @@
 //! The rules for faults that destroy data.
 
 use eraft_base::types::NodeId;
+use eraft_sim_plan::scenario::ActionKind;
+use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::assumptions::Quorums;
 use eraft_sim_pure::exemptions::Exemption;
 
 use super::{End, Phase, World};
-use crate::scenario::ActionKind;
-use crate::scenario::places::Place;
 
 impl World {
     /// The number of voters that a change of members must leave, so that a group keeps its majority when a member loses data.

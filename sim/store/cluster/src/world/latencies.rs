@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use eraft_env::link::Party;
+use eraft_sim_plan::scenario::{Disk, Fractions, Model, Network, places};
+use eraft_sim_plan::schedule::{Configuration, Plan};
 
 use super::CLIENT_ATTEMPT_MS_MAX;
 use crate::disk::DiskConfig;
 use crate::net::{LinkConfig, NoticeConfig};
-use crate::scenario::{Disk, Fractions, Model, Network, places};
-use crate::schedule::{Configuration, Plan};
 use crate::timing::Spread;
 
 /// A write without any latency would complete before its caller has yielded.

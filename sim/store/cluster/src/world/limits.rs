@@ -12,10 +12,10 @@ use eraft_node::observe::Observer;
 use eraft_node::service::RateLimiter;
 use eraft_node::service::node::{self, Asked, Node, NodeError, NodeOptions};
 use eraft_proto::kv as pb;
+use eraft_sim_plan::scenario::Action;
+use eraft_sim_pure::reference::application::Shelf;
 use eraft_storage::Volume;
 
-use crate::reference::application::Shelf;
-use crate::scenario::Action;
 use crate::world::World;
 use crate::world::nodes::Reached;
 

@@ -15,6 +15,8 @@ use eraft_node::observe::{Both, Event, Observer};
 use eraft_node::replica::Identity;
 use eraft_node::replica::link::{Channel, Frames, Hook, Link, Party, Route};
 use eraft_raft::Input;
+use eraft_sim_oracles::observer::Watcher;
+use eraft_sim_plan::scenario::places::{self, Place};
 use eraft_sim_pure::diagnosis::Violation;
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
@@ -26,8 +28,6 @@ use super::recovery::RECOVERED_NAME;
 use super::{End, World};
 use crate::disk::DirectoryCopy;
 use crate::net::SimNet;
-use crate::observer::Watcher;
-use crate::scenario::places::{self, Place};
 
 /// The share of restarts with a list of nodes that lacks a member.
 const SHORT_LIST_SHARE: f64 = 0.1;

@@ -1,6 +1,6 @@
 //! The nodes, network and disks of a run, in one madsim runtime.
 //!
-//! [`crate::scenario::places`] defines node names and addresses. Clients are named from `c1` and addressed from
+//! [`eraft_sim_plan::scenario::places`] defines node names and addresses. Clients are named from `c1` and addressed from
 //! 10.0.1.1. The phases run on madsim's main node. The scenario's other tasks run on a separate node and stop with it.
 
 mod clients;
@@ -31,8 +31,15 @@ use eraft_client::history;
 use eraft_env::BoxFuture;
 use eraft_env::link::{Channel, Party, Route};
 use eraft_env::random::Draws;
+use eraft_sim_oracles::observer::{NodeView, Watcher};
+use eraft_sim_plan::scenario::places::{self, Place};
+use eraft_sim_plan::scenario::{ActionKind, Model};
+use eraft_sim_plan::scene::{Stage, label};
+use eraft_sim_plan::schedule::{FaultEvent, Leak, Plan};
 use eraft_sim_pure::diagnosis::{Statement, Violation};
-use eraft_sim_pure::outcome::Traffic;
+use eraft_sim_pure::oracles::RESOURCE_RETRIES;
+use eraft_sim_pure::outcome::{Hit, Traffic};
+use eraft_testbed_core::trace::Recorder;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::time::TimeHandle;
 use parking_lot::Mutex;
@@ -41,14 +48,6 @@ use tokio::sync::mpsc;
 use crate::buggify::Points;
 use crate::disk::{DiskConfig, DiskSim};
 use crate::net::{self, LinkConfig, NetConfig, SimNet};
-use crate::observer::{NodeView, Watcher};
-use crate::outcome::Hit;
-use crate::scenario::oracles::RESOURCE_RETRIES;
-use crate::scenario::places::{self, Place};
-use crate::scenario::{ActionKind, Model};
-use crate::scene::{Stage, label};
-use crate::schedule::{FaultEvent, Leak, Plan};
-use crate::trace::Recorder;
 
 pub use clients::CLIENT_ATTEMPT_MS_MAX;
 pub use degradation::{Degradation, Delays};
@@ -355,12 +354,15 @@ impl World {
     fn link_with(&self, latency: Option<Duration>) -> LinkConfig {
         let link = latencies::link(&self.plan.configuration.network, &self.model, latency);
         let is_limited = self.is_loss_limited.load(Ordering::Relaxed);
-        LinkConfig { loss: if is_limited { crate::schedule::LASTING_LOSS_MAX } else { link.loss }, ..link }
+        LinkConfig {
+            loss: if is_limited { eraft_sim_plan::schedule::LASTING_LOSS_MAX } else { link.loss },
+            ..link
+        }
     }
 
     /// Whether `network.loss` is too high for the bounds of liveness.
     pub fn has_heavy_loss(&self) -> bool {
-        self.plan.configuration.network.loss > crate::schedule::LASTING_LOSS_MAX
+        self.plan.configuration.network.loss > eraft_sim_plan::schedule::LASTING_LOSS_MAX
     }
 
     /// Lowers `network.loss` to a rate at which the bounds of liveness hold, or restores it. Returns whether the links have changed.

@@ -1,12 +1,12 @@
 //! Names a node in violations that concern a whole group, shard or key, so that the timeline has a lane for them.
 
 use eraft_base::types::ShardId;
+use eraft_sim_oracles::observer::wording;
+use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;
 
 use super::World;
-use crate::observer::wording;
-use crate::scenario::places::Place;
 
 impl World {
     /// `g100 (now led by g100n2)`, or the group with its voters if it has no leader.

@@ -26,6 +26,9 @@ use eraft_node::service::recovery::force_new_group;
 use eraft_node::service::shardkv::{self, GroupOptions, LiveMigration, MigrationOptions};
 use eraft_proto::admin::Status;
 use eraft_raft as raft;
+use eraft_sim_oracles::observer::logs::with_node_log;
+use eraft_sim_oracles::observer::wording;
+use eraft_sim_plan::scenario::places::{self, Place};
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use futures_util::future::{Either, select};
@@ -36,9 +39,6 @@ use super::outsiders::Outsider;
 use super::recovery::RECOVERED_NAME;
 use super::{World, latencies};
 use crate::disk::{DiskCounters, DiskSim};
-use crate::observer::logs::with_node_log;
-use crate::observer::wording;
-use crate::scenario::places::{self, Place};
 
 /// The times of a group's worker: how often it asks for configs linearizably, how long it waits for another group, and
 /// how long it pauses after a failure. They are shorter than in a real cluster, as all times of a run are.
@@ -131,7 +131,7 @@ pub trait Supervisor: Send + Sync {
     fn process_ended(&self, id: NodeId);
 
     /// Notes that a forced recovery has lost entries.
-    fn entries_are_lost(&self, _loss: &crate::observer::Loss) {}
+    fn entries_are_lost(&self, _loss: &eraft_sim_oracles::observer::Loss) {}
 
     /// Returns an observer of the nodes' events.
     fn observer(&self) -> Arc<dyn Observer>;

@@ -11,13 +11,13 @@ use std::time::Duration;
 use eraft_base::types::NodeId;
 use eraft_env::link::Party;
 use eraft_node::replica::members::Change;
+use eraft_sim_plan::scenario::ActionKind;
+use eraft_sim_plan::scenario::places::{self, Place};
+use eraft_sim_plan::schedule::FaultEvent;
 use madsim::time::sleep;
 
 use super::mistakes::Mistake;
 use super::{End, World};
-use crate::scenario::ActionKind;
-use crate::scenario::places::{self, Place};
-use crate::schedule::FaultEvent;
 
 /// The interval at which the other cluster's operator checks whether its node leads.
 const POLL_EVERY: Duration = Duration::from_millis(50);

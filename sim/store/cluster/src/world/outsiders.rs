@@ -17,8 +17,10 @@ use eraft_proto::kv::{Request, request};
 use eraft_proto::shardkv::Command;
 use eraft_proto::shardkv::command::Operation;
 use eraft_raft::{Input, Payload};
+use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::oracles::{FENCING_FOREIGN, FENCING_HANDOVER, FENCING_SUPERSEDED};
 use eraft_sim_pure::statement;
 use eraft_storage::BoxFuture;
 use futures_util::StreamExt as _;
@@ -26,8 +28,6 @@ use prost::Message as _;
 
 use super::World;
 use crate::net::SimNet;
-use crate::scenario::oracles::{FENCING_FOREIGN, FENCING_HANDOVER, FENCING_SUPERSEDED};
-use crate::scenario::places::Place;
 
 /// Why a node is outside the cluster's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

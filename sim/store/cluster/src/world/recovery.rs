@@ -14,18 +14,18 @@ use eraft_env::link::{Channel, Party};
 use eraft_node::replica::APPLIED_KEY;
 use eraft_proto::ctrler::{Registration, Registry};
 use eraft_proto::raft::{AppliedState, Entry, GroupIdentity, GroupRecord, HardState, Identities};
+use eraft_sim_plan::scenario::ActionKind;
+use eraft_sim_plan::scenario::places::{self, Place};
+use eraft_sim_plan::scene::label::OPERATOR_ACTION;
+use eraft_sim_plan::schedule::FaultEvent;
+use eraft_sim_pure::oracles::{FENCING_FOREIGN, FENCING_SUPERSEDED};
+use eraft_sim_pure::outcome::Hit;
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
 use prost::Message;
 
 use super::outsiders::Outsider;
 use super::{End, World};
-use crate::outcome::Hit;
-use crate::scenario::ActionKind;
-use crate::scenario::oracles::{FENCING_FOREIGN, FENCING_SUPERSEDED};
-use crate::scenario::places::{self, Place};
-use crate::scene::label::OPERATOR_ACTION;
-use crate::schedule::FaultEvent;
 
 /// The cluster name that a recovered group gets.
 pub(crate) const RECOVERED_NAME: &str = "simulated~2";

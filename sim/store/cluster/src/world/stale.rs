@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use eraft_base::types::{NodeId, ShardId};
 use eraft_env::link::Party;
+use eraft_sim_plan::scenario::places::Place;
+use eraft_sim_pure::invariants::shards::{is_here, serving};
 use madsim::time::sleep;
 
 use super::World;
-use crate::invariants::shards::{is_here, serving};
 use crate::net::Topic;
-use crate::scenario::places::Place;
 
 /// The interval at which the state is compared.
 const POLL_EVERY: Duration = Duration::from_millis(20);

@@ -5,10 +5,10 @@ use std::time::Duration;
 use eraft_base::types::{Index, NodeId};
 use eraft_env::timers::Moment;
 use eraft_node::replica::Decision;
+use eraft_sim_plan::scenario::places;
 
 use super::World;
 use super::nodes::Reached;
-use crate::scenario::places;
 
 impl World {
     /// Tells a replica whether its disk is low on space, as its process would. Returns false if the replica is down.

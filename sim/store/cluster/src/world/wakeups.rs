@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use eraft_sim_oracles::observer::wording;
 use eraft_sim_pure::diagnosis::{Key, Statement};
 use eraft_sim_pure::statement;
 use parking_lot::Mutex;
 
 use super::{Phase, World};
-use crate::observer::wording;
 
 /// An operation that is open for this long after its deadline was not woken.
 const LATE: Duration = Duration::from_secs(10);

@@ -22,8 +22,14 @@ use eraft_ops::rebalance::{
     Action, Decision, GroupCommand, Metric, Plan, RebalanceOptions, ScaleOptions, Scaler, apply, measure,
 };
 use eraft_proto::shardkv::tenure::Stage;
+use eraft_sim_cluster::world::End;
+use eraft_sim_plan::scenario::ActionKind::{
+    OpsAutoscale, OpsDataLost, OpsJoin, OpsLeave, OpsRecover, OpsRollback,
+};
+use eraft_sim_plan::scenario::places::{self, Place};
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::oracles::ADMIN_AUTOSCALE;
 use eraft_sim_pure::statement;
 use futures_util::StreamExt as _;
 use madsim::task::JoinHandle;
@@ -31,10 +37,6 @@ use madsim::time::{Instant, sleep, sleep_until};
 use parking_lot::Mutex;
 
 use super::{Admin, Order, ensure, while_operator};
-use crate::scenario::ActionKind::{OpsAutoscale, OpsDataLost, OpsJoin, OpsLeave, OpsRecover, OpsRollback};
-use crate::scenario::oracles::ADMIN_AUTOSCALE;
-use crate::scenario::places::{self, Place};
-use crate::world::End;
 
 const SCALERS: u64 = 2;
 const GROUP_REQUESTS: u64 = 30;

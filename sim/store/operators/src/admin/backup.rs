@@ -15,9 +15,16 @@ use eraft_env::random::Draw;
 use eraft_env::timers::Clock;
 use eraft_ops::backup::{self, PruneOptions, SaveOptions, Saved};
 use eraft_ops::{Error, ErrorKind, Event, Reporter};
+use eraft_sim_oracles::observer::transactions::check_whole_after_losses;
+use eraft_sim_oracles::observer::wording;
+use eraft_sim_plan::scenario::ActionKind;
+use eraft_sim_plan::scenario::places::Place;
+use eraft_sim_plan::schedule::Plan;
 use eraft_sim_pure::diagnosis::{Key, Statement, Value};
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::oracles::{ADMIN_BACKUP, ADMIN_COPIES, VERSION_RISES};
 use eraft_sim_pure::statement;
+use eraft_testbed_core::RunError;
 use futures_util::future::{Either, select};
 use serde::Deserialize;
 use tempfile::TempDir;
@@ -26,13 +33,6 @@ use tokio::sync::{Mutex, Notify};
 use super::Admin;
 use super::journal::{Pairs, Stored, Write};
 use super::{Order, ensure, while_operator};
-use crate::observer::transactions::check_whole_after_losses;
-use crate::observer::wording;
-use crate::scenario::ActionKind;
-use crate::scenario::oracles::{ADMIN_BACKUP, ADMIN_COPIES, VERSION_RISES};
-use crate::scenario::places::Place;
-use crate::schedule::Plan;
-use eraft_testbed_core::RunError;
 
 /// The fractions of saves that are forced to be full, that resume an interrupted save, that find the latest backup
 /// corrupt, and that are followed by pruning.

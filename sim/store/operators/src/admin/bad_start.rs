@@ -11,14 +11,14 @@ use eraft_base::types::NodeId;
 use eraft_env::random::Draw;
 use eraft_node::observe::NoObserver;
 use eraft_node::replica::{APPLIED_KEY, Identity, Service};
+use eraft_sim_cluster::disk::{DirectoryCopy, DiskSim};
+use eraft_sim_plan::scenario::places::{self, Place};
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::oracles::ADMIN_BAD_START;
 use eraft_sim_pure::statement;
 
 use super::Admin;
 use super::{CLUSTER_NAME, FIRST_SEPARATE_DISK, Order, ensure};
-use crate::disk::{DirectoryCopy, DiskSim};
-use crate::scenario::oracles::ADMIN_BAD_START;
-use crate::scenario::places::{self, Place};
 
 /// Neither a protobuf message nor the name of a store.
 const GARBAGE: &[u8] = b"\xff\xff\xff";

@@ -9,17 +9,17 @@ use std::time::Duration;
 use eraft_base::types::{Index, NodeId};
 use eraft_proto::admin::compare_reply::Outcome;
 use eraft_proto::admin::{CompareRequest, Compared};
+use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::invariants::shards::DataKey;
+use eraft_sim_pure::oracles::ADMIN_COMPARE;
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
 
 use super::Admin;
 use super::drill::Settled;
 use super::{CLUSTER_NAME, Order, ensure};
-use crate::invariants::shards::DataKey;
-use crate::scenario::oracles::ADMIN_COMPARE;
-use crate::scenario::places::Place;
 
 /// The time in which healthy replicas compute and exchange their checksums, besides an election timeout.
 const COMPARED_WITHIN: Duration = Duration::from_millis(300);
@@ -113,7 +113,7 @@ impl Admin {
             let user_key = &DataKey::of(&key).map_or(&key[..], |data| data.key)[b"k/".len()..];
             let flipped =
                 format!("has a bit flipped on its disk, in the value of {}", user_key.escape_ascii());
-            self.world.watcher.remark(&crate::scenario::places::name(id), flipped);
+            self.world.watcher.remark(&eraft_sim_plan::scenario::places::name(id), flipped);
             self.world.watcher.value_is_corrupt(user_key, &stored[&key]);
             self.world.rotten.lock().insert(id);
             self.world.watcher.state_is_bad(id);

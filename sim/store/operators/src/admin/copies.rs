@@ -18,14 +18,14 @@ use eraft_ops::Reporter;
 use eraft_ops::backup::{Restore, RestoreOptions};
 use eraft_proto::kv::Put;
 use eraft_proto::kv::mutation::Operation;
+use eraft_sim_plan::scenario::ActionKind;
 use eraft_sim_pure::diagnosis::{Key, Statement, Value};
+use eraft_sim_pure::oracles::ADMIN_COPIES;
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
 
 use super::journal::Pairs;
 use super::{Admin, ensure, while_operator};
-use crate::scenario::ActionKind;
-use crate::scenario::oracles::ADMIN_COPIES;
 
 const PREFIX: &str = "b/";
 const KEYS: u64 = 4;

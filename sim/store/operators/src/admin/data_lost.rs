@@ -12,18 +12,18 @@ use eraft_client::history::Operation;
 use eraft_env::link::Party;
 use eraft_env::timers::Clock;
 use eraft_proto::shardkv::{Tenure, tenure::Stage};
+use eraft_sim_cluster::world::End;
+use eraft_sim_plan::scenario::ActionKind::{ClientGateway, ClientTransactions, OpsBackup, OpsOldDisk};
+use eraft_sim_plan::scenario::places::{self, Place};
+use eraft_sim_plan::scene::label::OPERATOR_ACTION;
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::invariants::shards::is_deleting;
+use eraft_sim_pure::oracles::ADMIN_DATA_LOST;
 use eraft_sim_pure::statement;
 
 use super::Admin;
 use super::OPERATOR;
-use crate::invariants::shards::is_deleting;
-use crate::scenario::ActionKind::{ClientGateway, ClientTransactions, OpsBackup, OpsOldDisk};
-use crate::scenario::oracles::ADMIN_DATA_LOST;
-use crate::scenario::places::{self, Place};
-use crate::scene::label::OPERATOR_ACTION;
-use crate::world::End;
 
 /// The loss of a group's disks.
 #[derive(Clone, Debug)]
@@ -141,7 +141,9 @@ impl Admin {
                 let group = self.world.group_with_leader(Place::Group(group));
                 if self.world.watcher.checks(ADMIN_DATA_LOST) {
                     let message = statement!("{group} {message}", group, message);
-                    self.world.watcher.report(crate::observer::wording::violation(ADMIN_DATA_LOST, message));
+                    self.world
+                        .watcher
+                        .report(eraft_sim_oracles::observer::wording::violation(ADMIN_DATA_LOST, message));
                 }
             }
         }

@@ -9,6 +9,9 @@ use std::time::Duration;
 use eraft_base::types::NodeId;
 use eraft_ops::members::{ChangeOptions, Changed, replace};
 use eraft_ops::{Error, Reporter};
+use eraft_sim_cluster::world::{End, Phase};
+use eraft_sim_plan::scenario::places::{self, Place};
+use eraft_sim_plan::scene::label::OPERATOR_ACTION;
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;
 use futures_util::future::select;
@@ -17,9 +20,6 @@ use madsim::time::timeout;
 use super::Admin;
 use super::drill::Settled;
 use super::{Order, REQUEST_TIMEOUT, ensure};
-use crate::scenario::places::{self, Place};
-use crate::scene::label::OPERATOR_ACTION;
-use crate::world::{End, Phase};
 
 /// How long an operator waits for the other members to catch up with a stopped one.
 const OTHERS_CATCH_UP_WITHIN: Duration = Duration::from_secs(1);

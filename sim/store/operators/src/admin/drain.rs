@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use eraft_base::types::NodeId;
 use eraft_ops::members::{drain, transfer_leadership, undrain};
+use eraft_sim_oracles::observer::wording;
+use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;
 use madsim::time::{sleep, timeout};
@@ -15,8 +17,6 @@ use madsim::time::{sleep, timeout};
 use super::Admin;
 use super::drill::Settled;
 use super::{Order, ensure};
-use crate::observer::wording;
-use crate::scenario::places::Place;
 
 /// A drained node notices within this time that it has been elected.
 const NOTICES_WITHIN: Duration = Duration::from_millis(1_100);

@@ -8,19 +8,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eraft_base::types::NodeId;
+use eraft_sim_cluster::world::is_led;
+use eraft_sim_oracles::observer::NodeView;
+use eraft_sim_plan::scenario::ActionKind;
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::oracles::{
+    ADMIN_BACKUP, ADMIN_CATCH_UP, ADMIN_COMPARE, ADMIN_DRAIN, ADMIN_LOAD, ADMIN_SETTINGS, ADMIN_SHUTDOWN,
+    ADMIN_STATUS,
+};
 use eraft_sim_pure::statement;
 
 use super::Admin;
 use super::{ensure, while_operator};
-use crate::observer::NodeView;
-use crate::scenario::ActionKind;
-use crate::scenario::oracles::{
-    ADMIN_BACKUP, ADMIN_CATCH_UP, ADMIN_COMPARE, ADMIN_DRAIN, ADMIN_LOAD, ADMIN_SETTINGS, ADMIN_SHUTDOWN,
-    ADMIN_STATUS,
-};
-use crate::world::is_led;
 
 const ATTEMPTS: u64 = 3;
 /// Without faults, every member catches up within this time plus `CATCH_UP_TIMEOUTS` election timeouts.

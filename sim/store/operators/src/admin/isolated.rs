@@ -3,16 +3,17 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::Admin;
-use crate::world::faultless;
 use eraft_env::random::Draws;
 use eraft_env::{BoxFuture, Env};
 use eraft_machine::kv::KvMachine;
 use eraft_node::observe::Observer;
 use eraft_node::replica::{Handle, Identity};
 use eraft_node::service::node::{Asked, Node, NodeOptions, serve_with};
+use eraft_sim_cluster::world::faultless;
 use eraft_storage::Volume;
 use tokio::sync::oneshot;
+
+use super::Admin;
 
 /// An isolated node, which runs until its machine is killed.
 pub(super) struct Isolated {

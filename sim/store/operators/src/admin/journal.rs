@@ -12,14 +12,13 @@ use eraft_proto::admin::Status;
 use eraft_proto::shardkv::{Command, command::Operation};
 use eraft_proto::txn::{self, KeyRecord};
 use eraft_raft::{Entry, Input, Payload, Raft, Role, Timer};
+use eraft_sim_oracles::observer::Loss;
+use eraft_sim_plan::scenario::places::Place;
+use eraft_sim_pure::invariants::shards::DataKey;
 use eraft_sim_pure::reference::{KEY_RECORDS, STATE};
 use madsim::time::TimeHandle;
 use parking_lot::Mutex;
 use prost::Message as _;
-
-use crate::invariants::shards::DataKey;
-use crate::observer::Loss;
-use crate::scenario::places::Place;
 
 /// How long the past states of a replica are kept. No status request takes longer.
 const KEPT_FOR: Duration = Duration::from_secs(20);

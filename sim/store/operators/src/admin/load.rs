@@ -8,15 +8,15 @@ use eraft_ops::Connection;
 use eraft_ops::rebalance::{Plan, RebalanceOptions, measure};
 use eraft_proto::api::PutRequest;
 use eraft_proto::api::key_value_client::KeyValueClient;
+use eraft_sim_plan::scenario::ActionKind::{ClientApi, ClientGateway, ClientTransactions};
+use eraft_sim_plan::scenario::places::{self, Place};
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::oracles::ADMIN_LOAD;
 use eraft_sim_pure::statement;
 use futures_util::future::{join, join_all};
 use madsim::time::{sleep, timeout};
 
 use super::{Admin, ensure, while_operator};
-use crate::scenario::ActionKind::{ClientApi, ClientGateway, ClientTransactions};
-use crate::scenario::oracles::ADMIN_LOAD;
-use crate::scenario::places::{self, Place};
 
 /// The clients begin this long after the measurement, and count only if they finish this long before its end.
 const MARGIN: Duration = Duration::from_millis(100);

@@ -33,6 +33,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+pub use backup::directory as backup_directory;
 use eraft_base::types::NodeId;
 use eraft_env::BoxFuture;
 use eraft_env::link::Party;
@@ -40,22 +41,20 @@ use eraft_env::random::Draw;
 use eraft_ops::ConnectionExt as _;
 use eraft_ops::{Cluster, Connection};
 use eraft_proto::admin::admin_client::AdminClient;
+use eraft_sim_cluster::world::{Phase, World};
+use eraft_sim_oracles::observer::wording;
+use eraft_sim_plan::scenario::ActionKind;
+use eraft_sim_plan::scenario::places::{self, Place};
+use eraft_sim_plan::schedule::FaultEvent;
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;
+use journal::Journal;
 use madsim::runtime::NodeHandle;
 use madsim::task::JoinHandle;
 use madsim::time::{TimeHandle, sleep, timeout};
 use parking_lot::Mutex;
-use tonic::transport::Channel;
-
-use crate::observer::wording;
-use crate::scenario::ActionKind;
-use crate::scenario::places::{self, Place};
-use crate::schedule::FaultEvent;
-use crate::world::{Phase, World};
-pub use backup::directory as backup_directory;
-use journal::Journal;
 use process::Process;
+use tonic::transport::Channel;
 
 /// The operator's number as a client.
 const OPERATOR: u64 = places::OPERATORS + 98;

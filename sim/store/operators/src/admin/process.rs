@@ -15,14 +15,13 @@ use eraft_node::replica::{Handle, Options, Tuning};
 use eraft_node::service::Controls;
 use eraft_node::service::node::Asked;
 use eraft_proto::admin::{ProfileReply, Setting};
+use eraft_sim_cluster::world::{Reached, Supervisor};
+use eraft_sim_plan::scenario::ActionKind;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Admin;
 use super::settings;
-use crate::scenario::ActionKind;
-use crate::world::Reached;
-use crate::world::Supervisor;
 
 /// The intervals of periodic consistency checks in runs with `ops.compare`. 0 turns them off.
 const COMPARE_EVERY_MS: [u64; 3] = [0, 700, 2_500];
@@ -120,7 +119,7 @@ impl Supervisor for Admin {
         self.processes.lock().remove(&id);
     }
 
-    fn entries_are_lost(&self, loss: &crate::observer::Loss) {
+    fn entries_are_lost(&self, loss: &eraft_sim_oracles::observer::Loss) {
         self.journal.rewind(loss);
     }
 

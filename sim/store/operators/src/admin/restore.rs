@@ -20,7 +20,10 @@ use eraft_ops::ConnectionExt as _;
 use eraft_ops::backup::{Restore, RestoreOptions};
 use eraft_ops::{Cluster, Connection, ErrorKind, Reporter};
 use eraft_sim_cluster::buggify::ParkingOnly;
+use eraft_sim_oracles::observer::transactions::Applied;
+use eraft_sim_plan::scenario::ActionKind;
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::oracles::VERSION_RISES;
 use eraft_sim_pure::statement;
 use eraft_storage::memory::MemoryVolume;
 use madsim::time::sleep;
@@ -29,9 +32,6 @@ use parking_lot::Mutex;
 use super::Admin;
 use super::journal::{Pairs, Stored};
 use super::{OPERATOR, ensure, while_operator};
-use crate::observer::transactions::Applied;
-use crate::scenario::ActionKind;
-use crate::scenario::oracles::VERSION_RISES;
 
 /// The name of the new cluster.
 const CLUSTER: &str = "restored";

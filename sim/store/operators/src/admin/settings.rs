@@ -9,7 +9,11 @@ use std::time::Duration;
 use eraft_base::types::NodeId;
 use eraft_node::replica::Tuning;
 use eraft_proto::admin::{LogLevelRequest, ProfileRequest, Setting, SettingsRequest};
+use eraft_sim_cluster::world::Phase;
+use eraft_sim_oracles::observer::wording;
+use eraft_sim_plan::scenario::places::{self, Place};
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::oracles::ADMIN_SETTINGS;
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
 
@@ -17,10 +21,6 @@ use super::Admin;
 use super::drill::Settled;
 use super::process::Process;
 use super::{CLUSTER_NAME, Order, ensure};
-use crate::observer::wording;
-use crate::scenario::oracles::ADMIN_SETTINGS;
-use crate::scenario::places::{self, Place};
-use crate::world::Phase;
 
 const HEARTBEAT: &str = "heartbeat-ms";
 const ELECTION_TIMEOUT: &str = "election-timeout-ms";

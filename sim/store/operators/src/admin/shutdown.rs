@@ -12,16 +12,16 @@ use bytes::Bytes;
 use eraft_base::types::{Index, NodeId};
 use eraft_node::replica::APPLIED_KEY;
 use eraft_proto::raft::AppliedState;
+use eraft_sim_cluster::world::End;
+use eraft_sim_oracles::observer::wording;
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::oracles::ADMIN_SHUTDOWN;
 use eraft_sim_pure::statement;
 use prost::Message as _;
 
 use super::Admin;
 use super::drill::Settled;
 use super::{Order, ensure};
-use crate::observer::wording;
-use crate::scenario::oracles::ADMIN_SHUTDOWN;
-use crate::world::End;
 
 /// The values of the setting `drain` that faults choose from, in milliseconds. The drill uses the last.
 const TRANSFER_TIMEOUTS_MS: [u64; 4] = [5, 100, 1_000, 5_000];

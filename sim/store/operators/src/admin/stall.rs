@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use eraft_env::BoxFuture;
+use eraft_sim_cluster::world::World;
 use madsim::time::sleep;
 
 use super::{Admin, Order, POLL_EVERY};
-use crate::world::World;
 
 /// The number of active faults.
 #[derive(Clone, Default)]

@@ -15,17 +15,17 @@ use eraft_proto::admin::{
     ChangeRequest, CompareRequest, DrainRequest, Status, TransferRequest, change_reply, transfer_reply,
 };
 use eraft_proto::raft::GroupIdentity;
+use eraft_sim_cluster::world::End;
+use eraft_sim_plan::scenario::places::{self, Place};
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::oracles::ADMIN_STATUS;
 use eraft_sim_pure::statement;
 
 use super::Admin;
 use super::drill::Settled;
 use super::journal::ReplicaState;
 use super::{Order, ensure, while_operator};
-use crate::scenario::oracles::ADMIN_STATUS;
-use crate::scenario::places::{self, Place};
-use crate::world::End;
 
 /// The checks that report diverged replicas and forced recoveries.
 const IMPOSSIBLE_FINDINGS: [&str; 4] = ["diverged", "epochs", "fenced", "refused"];

@@ -8,10 +8,10 @@ use std::hash::{Hash, Hasher};
 
 use eraft_node::observe::Event;
 use eraft_raft::{Body, Input, Position, Raft, Timer};
+use eraft_sim_plan::scenario::places::Place;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::spelled;
-use crate::scenario::places::Place;
 
 /// Bytes after which words for readers are cut off: an entry may be of any size.
 const WORDS_BYTES_MAX: usize = 2_000;

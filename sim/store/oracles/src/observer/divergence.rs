@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use eraft_base::types::{Index, NodeId};
 use eraft_machine::view::Batch;
+use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::diagnosis::Value;
 use eraft_sim_pure::statement;
-
-use crate::scenario::places::Place;
 
 /// The entries whose writes are kept, in all groups together.
 const ENTRIES_MAX: usize = 10_000;

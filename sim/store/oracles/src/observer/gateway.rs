@@ -8,15 +8,15 @@ use eraft_machine::kv::{ETag, USER_PREFIX};
 use eraft_machine::view::Batch;
 use eraft_proto::kv;
 use eraft_raft::Entry;
+use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::diagnosis::{Key, Statement, Value, Violation};
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::invariants::shards::DataKey;
+use eraft_sim_pure::oracles::GATEWAY_IDEMPOTENCY;
 use eraft_sim_pure::statement;
 
 use super::health::command_in;
 use super::{Loss, Watcher};
-use crate::invariants::shards::DataKey;
-use crate::scenario::oracles::GATEWAY_IDEMPOTENCY;
-use crate::scenario::places::Place;
 
 /// The prefix of the idempotency records in a state store.
 const RECORD_PREFIX: &[u8] = b"ti";

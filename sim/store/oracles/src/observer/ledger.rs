@@ -18,7 +18,7 @@ pub struct Fate {
 
 /// Commands and counts of a run with a script.
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(super) struct ScriptLedger {
     commands: BTreeMap<Bytes, Fate>,
     /// Requests between nodes: no replies, no pre-votes.
     pub(super) calls: u64,
@@ -28,7 +28,7 @@ pub(super) struct Ledger {
     pub(super) judged: u64,
 }
 
-impl Ledger {
+impl ScriptLedger {
     /// Begins to follow `command`.
     pub(super) fn expect(&mut self, command: Bytes) {
         self.commands.entry(command).or_default();

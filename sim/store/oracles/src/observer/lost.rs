@@ -11,13 +11,13 @@ use eraft_machine::kv::USER_PREFIX;
 use eraft_machine::view::Batch;
 use eraft_proto::shardkv::{Command, command::Operation};
 use eraft_raft::{Entry, Payload};
+use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::invariants::shards::DataKey;
 use prost::Message as _;
 
 use super::group::Group;
 use super::{State, Watcher};
-use crate::invariants::shards::DataKey;
-use crate::scenario::places::Place;
 
 /// The effects of lost log entries.
 #[derive(Clone)]
@@ -49,7 +49,8 @@ impl Loss {
 
     /// Returns the restored record of a user's `key`.
     pub fn record_of(&self, shard: u64, key: &[u8]) -> eraft_proto::txn::KeyRecord {
-        let record = self.restored.get(&(shard, [crate::reference::KEY_RECORDS, key].concat().into()));
+        let record =
+            self.restored.get(&(shard, [eraft_sim_pure::reference::KEY_RECORDS, key].concat().into()));
         prost::Message::decode(record.cloned().flatten().unwrap_or_default()).unwrap_or_default()
     }
 

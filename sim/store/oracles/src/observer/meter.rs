@@ -10,11 +10,11 @@ use std::time::Duration;
 use eraft_base::types::{NodeId, Term};
 use eraft_node::observe::Event;
 use eraft_raft::Role;
+use eraft_sim_plan::scenario::places::Place;
+use eraft_sim_pure::outcome::{Ending, MeasuredOperation, Measurements, Traffic};
 
 use super::failovers::Failovers;
 use super::{NodeView, Watcher};
-use crate::outcome::{Ending, MeasuredOperation, Measurements, Traffic};
-use crate::scenario::places::Place;
 
 /// The start of an operation, and whether it is a get.
 type Started = (Duration, bool);
@@ -291,8 +291,9 @@ impl Watcher {
 
 #[cfg(test)]
 mod tests {
+    use eraft_sim_pure::outcome::Ending::{Abandoned, Acknowledged, Failed};
+
     use super::*;
-    use crate::outcome::Ending::{Abandoned, Acknowledged, Failed};
 
     fn at(ms: u64) -> Duration {
         Duration::from_millis(ms)

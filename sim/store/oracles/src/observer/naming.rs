@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use eraft_base::types::{GroupId, NodeId};
+use eraft_sim_plan::scenario::places::{self, Place};
+use eraft_sim_plan::scene::Scene;
 use eraft_sim_pure::diagnosis::{Diagnosis, Mention, Violation};
 
 use super::NodeView;
-use crate::scenario::places::{self, Place};
-use crate::scene::Scene;
 
 /// Names `node`, whose event has revealed the violation, if the oracle has named no node. The oracles of shards and keys know
 /// only groups.

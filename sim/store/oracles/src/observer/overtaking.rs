@@ -9,12 +9,12 @@ use eraft_machine::kv::USER_PREFIX;
 use eraft_machine::view::Batch;
 use eraft_node::observe::Event;
 use eraft_raft::{Effect, Input, Payload};
+use eraft_sim_pure::invariants::shards::DataKey;
+use eraft_sim_pure::oracles::overtaking_key;
+use eraft_sim_pure::reference::{LEASES, PENDING};
 use tokio::sync::oneshot;
 
 use super::{NodeView, Watcher};
-use crate::invariants::shards::DataKey;
-use crate::reference::{LEASES, PENDING};
-use crate::scenario::oracles::overtaking_key;
 
 /// A kind of event that can overtake a parked task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use eraft_machine::session::RECORD_PREFIX;
 use eraft_machine::txn::{LOG_VERSION_QUEUES, histories};
 use eraft_proto::txn as pb;
+use eraft_sim_pure::reference::STATE;
 
 use super::Loss;
 use super::transactions::{WAITERS, decoded};
-use crate::reference::STATE;
 
 /// The lowest bits of a cursor's checksum name one of this many histories.
 const SLOTS: u64 = 32;

@@ -17,18 +17,20 @@ use eraft_node::observe::Event;
 use eraft_proto::kv::{Command, command};
 use eraft_proto::shardkv;
 use eraft_raft::{Entry, Payload};
+use eraft_sim_plan::scenario::places::Place;
+use eraft_sim_plan::scene::command::words;
 use eraft_sim_pure::diagnosis::{Key, Statement, Value, Violation};
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::invariants::shards::{DataKey, is_here, is_leaving, serving};
+use eraft_sim_pure::oracles::KV_MODEL;
+use eraft_sim_pure::reference::{
+    Changes, Pairs, Reply, STATE, Step, client_key, compare, is_versioning, table_in,
+};
 use eraft_sim_pure::statement;
 use prost::Message as _;
 
 use super::transactions::{QUEUES, WAITERS, decoded};
-use crate::invariants::shards::{DataKey, is_here, is_leaving, serving};
 use crate::observer::wording;
-use crate::reference::{Changes, Pairs, Reply, STATE, Step, client_key, compare, is_versioning, table_in};
-use crate::scenario::oracles::KV_MODEL;
-use crate::scenario::places::Place;
-use crate::scene::command::words;
 
 /// The prefix of the record of a shard's tenures.
 const TENURES: &[u8] = b"h/";
@@ -407,7 +409,7 @@ mod tests {
     #[test]
     fn reference_accepts_an_unknown_state_only_in_a_group_with_a_corrupted_member() {
         let [corrupted, intact] =
-            [0, 1].map(|number| Place::Group(crate::scenario::places::group(number)).node(1));
+            [0, 1].map(|number| Place::Group(eraft_sim_plan::scenario::places::group(number)).node(1));
         let mut reference = Reference::default();
         reference.state_is_bad(corrupted);
         let mut continues_from_unknown_state = |node| {

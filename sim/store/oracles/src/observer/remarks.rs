@@ -2,9 +2,10 @@
 
 use std::fmt::Display;
 
+use eraft_sim_plan::scene::Scene;
+use eraft_sim_plan::scene::label::{INJECTED_FAULT, REMARK};
+
 use super::{Watcher, logs};
-use crate::scene::Scene;
-use crate::scene::label::{INJECTED_FAULT, REMARK};
 
 /// A fault that is not in the plan, from its start.
 #[must_use = "without `end`, the fault is shown until its phase ends"]

@@ -3,9 +3,9 @@
 use eraft_sim_pure::timeline::events;
 pub use eraft_sim_pure::timeline::events::event;
 
-use crate::scenario::{ActionKind, places};
-use crate::scene::Scene;
-use crate::scene::label::OPERATOR_ACTION;
+use eraft_sim_plan::scenario::{ActionKind, places};
+use eraft_sim_plan::scene::Scene;
+use eraft_sim_plan::scene::label::OPERATOR_ACTION;
 
 fn is_operator(name: &str) -> bool {
     name.starts_with('o') && places::client_of(name).is_some()

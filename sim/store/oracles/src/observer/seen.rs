@@ -4,21 +4,21 @@ use std::collections::BTreeMap;
 
 use eraft_base::types::Index;
 use eraft_proto::kv::Mutation;
+use eraft_sim_plan::scenario::places::Place;
+use eraft_sim_pure::coverage::Coverage;
+use eraft_sim_pure::oracles::{BOUNDARY_PREMISES, GATEWAY_IDEMPOTENCY, KV_MODEL, SHARD_PREMISES};
+use eraft_sim_pure::outcome::Violation;
+use eraft_testbed_core::trace::Record;
 
 use super::group::Group;
 use super::{Watcher, canonical};
-use crate::coverage::Coverage;
-use crate::outcome::Violation;
-use crate::scenario::oracles::{BOUNDARY_PREMISES, GATEWAY_IDEMPOTENCY, KV_MODEL, SHARD_PREMISES};
-use crate::scenario::places::Place;
-use crate::trace::Record;
 
 /// What a watcher has seen, once the run is over.
 pub struct Seen {
     /// The first violation.
     pub violation: Option<Violation>,
     /// The digest of all events.
-    pub digest: crate::digest::Digest,
+    pub digest: eraft_testbed_core::digest::Digest,
     /// The last events, with words.
     pub tail: Vec<Record>,
     /// The number of checks that each oracle made.

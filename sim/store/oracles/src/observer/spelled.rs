@@ -3,9 +3,8 @@
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
 use eraft_machine::view::Batch;
-
-use crate::scenario::places::Place;
-use crate::scene::command;
+use eraft_sim_plan::scenario::places::Place;
+use eraft_sim_plan::scene::command;
 
 /// How `Debug` begins a command in an entry of the log.
 const COMMAND: &str = "Command(b\"";
@@ -78,10 +77,11 @@ fn legible(bytes: &[u8]) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use eraft_proto::kv;
     use eraft_raft::Payload;
     use prost::Message as _;
+
+    use super::*;
 
     #[test]
     fn commands_and_writes_are_read_and_not_spelled_in_bytes() {

@@ -11,12 +11,12 @@ use eraft_node::replica::members::Change;
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::{done, reply};
 use eraft_sim_pure::diagnosis::{Client, Key, Statement, Value, Violation};
+use eraft_sim_pure::reference::words;
 use eraft_sim_pure::statement;
 
 use super::NodeView;
-use crate::reference::words;
-pub use crate::reference::words::{outcome as result, rejection};
-use crate::scenario::places::{self, Place};
+use eraft_sim_plan::scenario::places::{self, Place};
+pub use eraft_sim_pure::reference::words::{outcome as result, rejection};
 
 /// A violation whose fingerprint is its oracle, for messages whose keys and values differ from seed to seed.
 pub fn violation(oracle: &str, statement: Statement) -> Violation {

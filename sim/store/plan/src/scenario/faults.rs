@@ -1,6 +1,7 @@
 //! Reads the faults of a scenario: `[[faults]]` at fixed times or triggers, and `[random_faults]` at random times.
 
 use eraft_base::types::NodeId;
+use eraft_testbed_core::plural::count;
 
 use super::fault::{ActionKind, Hits, Profile, Trigger};
 use super::hint::nearest_or_all;
@@ -9,7 +10,6 @@ use super::reader::{ScenarioError, Section};
 use super::setting::Setting;
 use super::target::Target;
 use super::{Cluster, PhasesSettings};
-use crate::plural::count;
 use crate::scenario::places::{self, OPERATORS};
 
 /// A fault at a fixed time or after a trigger.

@@ -15,6 +15,7 @@
 
 mod buggify;
 mod call;
+mod checks;
 mod export;
 pub mod fault;
 mod faults;
@@ -23,7 +24,6 @@ mod model;
 mod names;
 mod nodes;
 mod operator;
-pub mod oracles;
 mod overrides;
 pub(crate) mod parameters;
 pub mod places;
@@ -72,9 +72,11 @@ pub use text::{elsewhere, with_ending};
 pub use variation::Variable;
 pub use who::Who;
 
+use eraft_sim_pure::oracles;
 use eraft_sim_pure::scope::Scope;
+
 use hint::nearest_or_all;
-use reader::{Section, Source};
+use reader::{Document, Section};
 use setting::section;
 
 section! {
@@ -326,7 +328,7 @@ const TABLES: &[(&str, &[&str])] = &[
 impl Scenario {
     /// Reads a scenario; `file` is named in errors, and names a scenario that has no name.
     pub fn parse(file: &str, text: &str) -> Result<Self, ScenarioError> {
-        let source = Source { file, text };
+        let source = Document { file, text };
         let table = source.parse()?;
         let root = Section::root(source, &table, ROOT_KEYS)?;
         let cluster_section =
@@ -468,7 +470,7 @@ impl Scenario {
 
 /// Whether the scenario in `text` has no random faults. The text may be older than the present rules for scenarios.
 pub fn is_scripted(file: &str, text: &str) -> Result<bool, ScenarioError> {
-    Ok(!Source { file, text }.parse()?.get_ref().contains_key("random_faults"))
+    Ok(!Document { file, text }.parse()?.get_ref().contains_key("random_faults"))
 }
 
 /// The operations that last an open-loop client through the fault phase, if all clients together start `rate` in a second.
@@ -531,7 +533,7 @@ fn read_checks(
         }
         Ok(names)
     };
-    let mut wanted = named("oracles")?.unwrap_or_else(|| oracles::of(cluster, has_steps, faults));
+    let mut wanted = named("oracles")?.unwrap_or_else(|| checks::usual(cluster, has_steps, faults));
     for name in named("also")?.unwrap_or_default() {
         if !wanted.contains(&name) {
             wanted.push(name);

@@ -12,7 +12,7 @@ use eraft_sim_pure::oracles::{Assumption, Oracle};
 
 use super::hint::nearest_or_all;
 use super::nodes::{self, NodeSettings};
-use super::reader::{ScenarioError, Section, Source};
+use super::reader::{Document, ScenarioError, Section};
 use super::{Cluster, places};
 use crate::schedule::DEATH_NOTICE_MS_MAX;
 
@@ -79,7 +79,7 @@ impl Fractions {
 impl Model {
     /// Reads only the model of the scenario in `text`. Its other keys need not be valid, as in the artifact of another build.
     pub fn of(file: &str, text: &str) -> Result<Self, ScenarioError> {
-        let source = Source { file, text };
+        let source = Document { file, text };
         let table = source.parse()?;
         Self::read(&Section::unchecked_root(source, &table), None)
     }

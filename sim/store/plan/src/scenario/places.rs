@@ -5,8 +5,9 @@ use eraft_env::link::Party;
 #[doc(inline)]
 pub use eraft_sim_pure::places::*;
 
+use eraft_testbed_core::plural::count;
+
 use super::Cluster;
-use crate::plural::count;
 
 /// Returns every group with its nodes. Groups other than the controllers include their spare machines.
 pub fn of(cluster: &Cluster) -> Vec<(Place, Vec<NodeId>)> {

@@ -48,12 +48,12 @@ impl std::error::Error for ScenarioError {}
 
 /// A file's name and text.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Source<'t> {
+pub(super) struct Document<'t> {
     pub(super) file: &'t str,
     pub(super) text: &'t str,
 }
 
-impl Source<'_> {
+impl Document<'_> {
     /// Creates an error at `span`. Input that the key or the message quotes is escaped and shortened.
     pub(super) fn error(&self, span: Range<usize>, key: &str, message: impl Into<String>) -> ScenarioError {
         let before = self.text.get(..span.start).unwrap_or(self.text);
@@ -90,7 +90,7 @@ impl Source<'_> {
 /// One table of the file. A missing table is treated as empty, so every key has its default.
 #[derive(Clone)]
 pub(super) struct Section<'t> {
-    source: Source<'t>,
+    source: Document<'t>,
     path: String,
     span: Range<usize>,
     table: Option<&'t DeTable<'t>>,
@@ -99,7 +99,7 @@ pub(super) struct Section<'t> {
 impl<'t> Section<'t> {
     /// Opens the root table, which may contain only `keys`.
     pub(super) fn root(
-        source: Source<'t>,
+        source: Document<'t>,
         table: &'t Spanned<DeTable<'t>>,
         keys: &[&str],
     ) -> Result<Self, ScenarioError> {
@@ -107,7 +107,7 @@ impl<'t> Section<'t> {
     }
 
     /// Opens the root table without checking its keys.
-    pub(super) fn unchecked_root(source: Source<'t>, table: &'t Spanned<DeTable<'t>>) -> Self {
+    pub(super) fn unchecked_root(source: Document<'t>, table: &'t Spanned<DeTable<'t>>) -> Self {
         Self { source, path: String::new(), span: table.span(), table: Some(table.get_ref()) }
     }
 

@@ -29,7 +29,7 @@ const ROUNDS_MAX: u64 = 1_000_000;
 const EXECUTED_MAX: u64 = 100_000_000;
 
 /// The names that steps may refer to.
-pub(super) struct Scope {
+pub(super) struct Defined {
     /// The scenario's cluster.
     cluster: Cluster,
     /// Names that steps gave to nodes.
@@ -40,7 +40,7 @@ pub(super) struct Scope {
 
 /// Reads and validates the `steps` of a scenario for `cluster`.
 pub(super) fn read(root: &Section<'_>, cluster: &Cluster) -> Result<Vec<Step>, ScenarioError> {
-    let mut scope = Scope { cluster: cluster.clone(), names: BTreeSet::new(), clients: BTreeSet::new() };
+    let mut scope = Defined { cluster: cluster.clone(), names: BTreeSet::new(), clients: BTreeSet::new() };
     let steps = read_list(root, &mut scope)?;
     check_repeats(&steps).map_err(|reason| root.error("steps", reason))?;
     Ok(steps)
@@ -74,11 +74,11 @@ pub fn check_repeats(steps: &[Step]) -> Result<(), String> {
     }
 }
 
-fn read_list(section: &Section<'_>, scope: &mut Scope) -> Result<Vec<Step>, ScenarioError> {
+fn read_list(section: &Section<'_>, scope: &mut Defined) -> Result<Vec<Step>, ScenarioError> {
     section.tables("steps")?.into_iter().map(|step| read_step(step, scope)).collect()
 }
 
-fn read_step(section: Section<'_>, scope: &mut Scope) -> Result<Step, ScenarioError> {
+fn read_step(section: Section<'_>, scope: &mut Defined) -> Result<Step, ScenarioError> {
     let words: Vec<_> = WORDS.iter().map(|word| (word.word, word)).collect();
     // Report a missing `do` before unknown keys, because the unknown key is probably a wrong guess at `do`.
     let Some(word) = section.word("do", &words)? else {
@@ -115,7 +115,7 @@ fn read_step(section: Section<'_>, scope: &mut Scope) -> Result<Step, ScenarioEr
 /// Reads the keys of one step.
 pub(super) struct Reader<'r, 't> {
     section: &'r Section<'t>,
-    scope: &'r mut Scope,
+    scope: &'r mut Defined,
 }
 
 impl Reader<'_, '_> {

@@ -8,7 +8,7 @@ fn error(text: &str) -> String {
 fn an_empty_file_is_a_scenario_of_defaults() {
     let scenario = Scenario::parse("scenarios/small.toml", "").unwrap();
     assert_eq!((scenario.name.as_str(), scenario.cluster.nodes), ("small", Setting::Fixed(3)));
-    assert_eq!(scenario.checks.len(), oracles::of(&Cluster::default(), false, &[]).len());
+    assert_eq!(scenario.checks.len(), checks::usual(&Cluster::default(), false, &[]).len());
 }
 
 #[test]
@@ -27,7 +27,7 @@ fn a_scenario_with_steps_heals_everything_and_is_judged_by_them() {
     let scenario = Scenario::parse("s.toml", text).unwrap();
     assert_eq!(
         (scenario.heal, scenario.checks.len()),
-        (Heal::All, oracles::of(&Cluster::default(), true, &[]).len())
+        (Heal::All, checks::usual(&Cluster::default(), true, &[]).len())
     );
     let plan = crate::schedule::Plan::new(&scenario, 1);
     assert_eq!(plan.must_judge(), ["kv.linearizable", "sim.script"]);

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use eraft_base::untrusted::{self, excerpt};
+use eraft_sim_pure::invocation::program;
 
 use super::hint::plain;
-use crate::invocation::program;
 
 /// The size limit of a scenario file, enough for tens of thousands of generated faults. The TOML parser needs about a
 /// hundred times a file's size in memory.

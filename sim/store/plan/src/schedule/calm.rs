@@ -4,10 +4,10 @@
 //! Some runs therefore get the mildest settings that the scenario allows, no buggify point, and fewer kinds of faults.
 
 use eraft_env::random::Draws;
+use eraft_sim_pure::oracles::AVAILABILITY_CLIENTS;
 
 use super::Configuration;
 use crate::scenario::Scenario;
-use crate::scenario::oracles::AVAILABILITY_CLIENTS;
 
 /// The share of the runs that are calm.
 const SHARE: f64 = 0.125;

@@ -21,11 +21,12 @@ use std::collections::BTreeMap;
 
 use eraft_env::link::Party;
 use eraft_env::random::Draws;
+use eraft_sim_pure::oracles;
 use serde::{Deserialize, Serialize};
 
 use crate::scenario::{
     Action, ActionKind, Cluster, Command, Direction, Disk, Heal, Network, Operators, Phases, Scenario, Step,
-    Target, Trigger, Workload, oracles, places,
+    Target, Trigger, Workload, places,
 };
 
 /// The longest time until the peers of a killed process see their connections reset.

@@ -7,7 +7,7 @@ use eraft_base::types::NodeId;
 use eraft_raft::{Input, MemberRecord, Membership};
 
 use super::dice::Dice;
-use super::world::World;
+use super::world::RaftWorld;
 use crate::diagnosis::Violation;
 
 /// What an operator wants.
@@ -80,7 +80,7 @@ fn wanted(members: &Membership, nodes: usize, dice: &mut Dice) -> Membership {
     to
 }
 
-impl World {
+impl RaftWorld {
     /// Requests one or two membership changes. The second request arrives while the first change is in
     /// progress, or goes to a different leader.
     pub(super) fn change_members(&mut self) -> Result<(), Violation> {

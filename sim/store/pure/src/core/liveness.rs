@@ -8,7 +8,7 @@ use eraft_base::types::{Index, NodeId};
 use eraft_raft::{Flow, Progress, Raft, Role, Timer};
 
 use super::words;
-use super::world::World;
+use super::world::RaftWorld;
 use crate::diagnosis::{Statement, Violation};
 use crate::statement;
 
@@ -19,7 +19,7 @@ const ACTIONS_PER_ROUND_MAX: usize = 20_000;
 /// A leader checks its quorum every this many rounds.
 const CHECK_QUORUM_EVERY: usize = 4;
 
-impl World {
+impl RaftWorld {
     /// Heals everything and waits for the group to work again.
     pub(super) fn prove_liveness(&mut self) -> Result<(), Violation> {
         self.heal();

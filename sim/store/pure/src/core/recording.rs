@@ -7,7 +7,7 @@ use super::replay::Recorder;
 use super::steps::{Action, Event};
 use super::story::{self, Label, Story};
 use super::words;
-use super::world::{Packet, World};
+use super::world::{Packet, RaftWorld};
 
 /// The additional state of a run that is recorded or replayed.
 #[derive(Default)]
@@ -19,7 +19,7 @@ pub(super) struct Recording {
     pub delayed: Vec<Packet>,
 }
 
-impl World {
+impl RaftWorld {
     fn story(&mut self) -> Option<&mut Story> {
         self.recording.as_mut()?.recorder.story.as_mut()
     }

@@ -9,7 +9,7 @@ use eraft_raft::{Input, MemberRecord, Raft};
 
 use super::node::{Disk, Node};
 use super::steps::Event;
-use super::world::{Packet, World};
+use super::world::{Packet, RaftWorld};
 use crate::assumptions::Quorums;
 use crate::diagnosis::Violation;
 
@@ -24,7 +24,7 @@ impl Packet {
     }
 }
 
-impl World {
+impl RaftWorld {
     /// Replaces the disk of `node` by an empty one. Does nothing if a majority of voters would then have lost their
     /// disks, because a group cannot recover from that.
     pub(super) fn replace_disk(&mut self, node: usize) -> Result<(), Violation> {

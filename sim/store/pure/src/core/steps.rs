@@ -13,7 +13,7 @@ use super::replay::{self, Driven, Matching, Network, Recorder, Replayed, Route, 
 use super::story::Story;
 use super::swarm::{Swarm, first_store};
 use super::words;
-use super::world::{Packet, World};
+use super::world::{Packet, RaftWorld};
 use crate::diagnosis::Violation;
 use crate::invariants::Suite;
 use crate::scope::Scope;
@@ -166,7 +166,7 @@ impl Limits {
 }
 
 impl Setup {
-    fn of(world: &World, scope: Scope) -> Self {
+    fn of(world: &RaftWorld, scope: Scope) -> Self {
         let Membership { voters, outgoing, learners, .. } = world.swarm.membership.clone();
         Self {
             nodes: world.nodes.len() as u64,
@@ -185,12 +185,12 @@ impl Setup {
         Membership { records: members.members().into_iter().map(record).collect(), ..members }
     }
 
-    fn world(&self, mutants: Mutants) -> World {
+    fn world(&self, mutants: Mutants) -> RaftWorld {
         // Explicit steps replace the event rates, so any swarm will do.
         let mut dice = Dice::new(0);
         let mut swarm = Swarm::draw(&mut dice);
         (swarm.nodes, swarm.membership) = (self.nodes as usize, self.membership());
-        World::with(swarm, dice, self.limits.config(mutants), Suite::default()).within(self.scope)
+        RaftWorld::with(swarm, dice, self.limits.config(mutants), Suite::default()).within(self.scope)
     }
 
     fn story(&self, mutants: Mutants) -> Story {
@@ -265,7 +265,7 @@ impl Setup {
 
 /// Reruns `seed` with a recorder. Returns its setup and the replay of its steps.
 pub(crate) fn record(seed: u64, mutants: Mutants, scope: Scope) -> (Setup, Replayed<Action>) {
-    let mut world = World::new(seed, mutants, Suite::default()).within(scope);
+    let mut world = RaftWorld::new(seed, mutants, Suite::default()).within(scope);
     let setup = Setup::of(&world, scope);
     world.recorder();
     let mut violation = violation_of(|| world.run());
@@ -341,7 +341,7 @@ fn index_of(node: NodeId) -> usize {
     node.0 as usize - 1
 }
 
-impl World {
+impl RaftWorld {
     /// Executes `event` at `id` if the random scheduler could have chosen it in the current state.
     fn perform_event(
         &mut self,
@@ -430,7 +430,7 @@ impl World {
     }
 }
 
-impl Driven for World {
+impl Driven for RaftWorld {
     type Action = Action;
     type Packet = Packet;
 

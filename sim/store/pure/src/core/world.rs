@@ -66,7 +66,7 @@ pub(super) struct Stream {
 }
 
 /// One run.
-pub(super) struct World {
+pub(super) struct RaftWorld {
     pub(super) nodes: Vec<Node>,
     pub(super) packets: VecDeque<Packet>,
     pub(super) suite: Suite,
@@ -82,7 +82,7 @@ pub(super) struct World {
     pub(super) recording: Option<Box<Recording>>,
 }
 
-impl World {
+impl RaftWorld {
     pub(super) fn new(seed: u64, mutants: Mutants, suite: Suite) -> Self {
         let mut dice = Dice::new(seed);
         let swarm = Swarm::draw(&mut dice);

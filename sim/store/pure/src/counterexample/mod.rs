@@ -29,11 +29,11 @@ const STEPS_MAX: usize = 200_000;
 /// An initial state and a list of steps.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Counterexample(Plan);
+pub struct Counterexample(Recorded);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-enum Plan {
+enum Recorded {
     Raft {
         setup: raft::Setup,
         steps: Vec<Step<raft::Action>>,
@@ -93,7 +93,7 @@ pub struct Invalid {
 }
 
 impl Replay {
-    fn new<A>(replayed: Replayed<A>, plan: impl FnOnce(Vec<Step<A>>) -> Plan) -> Self {
+    fn new<A>(replayed: Replayed<A>, plan: impl FnOnce(Vec<Step<A>>) -> Recorded) -> Self {
         let Replayed { steps, skipped, violation, story } = replayed;
         Self { executed: Counterexample(plan(steps)), skipped, violation, story: story.unwrap_or_default() }
     }
@@ -116,7 +116,7 @@ impl Counterexample {
     /// Records a seed of any scheduler.
     pub fn of_seed(scheduler: Scheduler, seed: u64, mutants: Mutants, scope: Scope) -> Self {
         if Watch::begin(|| (scheduler, seed, mutants)).violation().is_some() {
-            return Self(Plan::Seed { scheduler, seed, scope });
+            return Self(Recorded::Seed { scheduler, seed, scope });
         }
         match scheduler {
             Scheduler::Raft => Self::of_raft_seed(seed, mutants, scope),
@@ -128,7 +128,7 @@ impl Counterexample {
     /// Records a seed of the Raft scheduler.
     pub fn of_raft_seed(seed: u64, mutants: Mutants, scope: Scope) -> Self {
         let (setup, recorded) = raft::record(seed, mutants, scope);
-        Self::verified(seed, mutants, Replay::new(recorded, |steps| Plan::Raft { setup, steps }))
+        Self::verified(seed, mutants, Replay::new(recorded, |steps| Recorded::Raft { setup, steps }))
     }
 
     /// Records a seed of the sharding scheduler.
@@ -137,15 +137,15 @@ impl Counterexample {
         if recorded.violation.is_none()
             && let Some((seed, steps)) = store::record(seed, mutants)
         {
-            return Self(Plan::Store { seed, steps });
+            return Self(Recorded::Store { seed, steps });
         }
-        Self::verified(seed, mutants, Replay::new(recorded, |steps| Plan::Shard { setup, steps }))
+        Self::verified(seed, mutants, Replay::new(recorded, |steps| Recorded::Shard { setup, steps }))
     }
 
     /// Records a seed of the transaction scheduler.
     pub fn of_transaction_seed(seed: u64, mutants: Mutants) -> Self {
         let (setup, steps) = transactions::record(seed, mutants);
-        Self(Plan::Transactions { setup, steps })
+        Self(Recorded::Transactions { setup, steps })
     }
 
     /// The recorded steps if they have the same result as the seed, and otherwise the seed itself.
@@ -160,7 +160,12 @@ impl Counterexample {
     pub fn of_model(report: &ModelReport, options: &model::Options, scope: Scope) -> Option<Self> {
         let actions = report.violation.as_ref()?.steps.iter().cloned();
         let steps = (1..).zip(actions).map(|(id, action)| Step { id, action, message: None }).collect();
-        Some(Self(Plan::Model { name: report.model.clone(), bounds: options.bounds.clone(), steps, scope }))
+        Some(Self(Recorded::Model {
+            name: report.model.clone(),
+            bounds: options.bounds.clone(),
+            steps,
+            scope,
+        }))
     }
 
     /// The scheduler or model, such as `core raft`, `core shard` or `model election`.
@@ -174,37 +179,37 @@ impl Counterexample {
     /// The scheduler, or else the name of the model.
     fn origin(&self) -> Result<Scheduler, &str> {
         match &self.0 {
-            Plan::Raft { .. } => Ok(Scheduler::Raft),
-            Plan::Shard { .. } | Plan::Store { .. } => Ok(Scheduler::Shard),
-            Plan::Transactions { .. } => Ok(Scheduler::Transactions),
-            Plan::Seed { scheduler, .. } => Ok(*scheduler),
-            Plan::Model { name, .. } => Err(name),
+            Recorded::Raft { .. } => Ok(Scheduler::Raft),
+            Recorded::Shard { .. } | Recorded::Store { .. } => Ok(Scheduler::Shard),
+            Recorded::Transactions { .. } => Ok(Scheduler::Transactions),
+            Recorded::Seed { scheduler, .. } => Ok(*scheduler),
+            Recorded::Model { name, .. } => Err(name),
         }
     }
 
     /// A whole seed of the same scheduler, or `None` for a model.
     pub fn with_seed(&self, seed: u64) -> Option<Self> {
         let scheduler = self.origin().ok()?;
-        Some(Self(Plan::Seed { scheduler, seed, scope: self.scope() }))
+        Some(Self(Recorded::Seed { scheduler, seed, scope: self.scope() }))
     }
 
     /// The rules that a replay checks.
     pub fn scope(&self) -> Scope {
         match &self.0 {
-            Plan::Raft { setup, .. } => setup.scope,
-            Plan::Shard { setup, .. } => setup.scope,
-            Plan::Model { scope, .. } | Plan::Seed { scope, .. } => *scope,
-            Plan::Store { .. } | Plan::Transactions { .. } => Scope::ALL,
+            Recorded::Raft { setup, .. } => setup.scope,
+            Recorded::Shard { setup, .. } => setup.scope,
+            Recorded::Model { scope, .. } | Recorded::Seed { scope, .. } => *scope,
+            Recorded::Store { .. } | Recorded::Transactions { .. } => Scope::ALL,
         }
     }
 
     /// Makes replays check only the rules that are also in `other`, as far as the scheduler has a choice.
     pub fn restrict(&mut self, other: Scope) {
         let scope = match &mut self.0 {
-            Plan::Raft { setup, .. } => &mut setup.scope,
-            Plan::Shard { setup, .. } => &mut setup.scope,
-            Plan::Model { scope, .. } | Plan::Seed { scope, .. } => scope,
-            Plan::Store { .. } | Plan::Transactions { .. } => return,
+            Recorded::Raft { setup, .. } => &mut setup.scope,
+            Recorded::Shard { setup, .. } => &mut setup.scope,
+            Recorded::Model { scope, .. } | Recorded::Seed { scope, .. } => scope,
+            Recorded::Store { .. } | Recorded::Transactions { .. } => return,
         };
         *scope = scope.and(other);
     }
@@ -212,12 +217,12 @@ impl Counterexample {
     /// The number of steps.
     pub fn steps(&self) -> usize {
         match &self.0 {
-            Plan::Raft { steps, .. } => steps.len(),
-            Plan::Shard { steps, .. } => steps.len(),
-            Plan::Transactions { steps, .. } => steps.len(),
-            Plan::Store { steps, .. } | Plan::Model { steps, .. } => steps.len(),
-            Plan::Seed { scheduler: Scheduler::Transactions, .. } => transactions::STEPS + 1,
-            Plan::Seed { .. } => 0,
+            Recorded::Raft { steps, .. } => steps.len(),
+            Recorded::Shard { steps, .. } => steps.len(),
+            Recorded::Transactions { steps, .. } => steps.len(),
+            Recorded::Store { steps, .. } | Recorded::Model { steps, .. } => steps.len(),
+            Recorded::Seed { scheduler: Scheduler::Transactions, .. } => transactions::STEPS + 1,
+            Recorded::Seed { .. } => 0,
         }
     }
 
@@ -228,19 +233,19 @@ impl Counterexample {
             return Err(at("steps")(format!("{} steps exceed the limit of {STEPS_MAX}", self.steps())));
         }
         match &self.0 {
-            Plan::Raft { setup, steps } => {
+            Recorded::Raft { setup, steps } => {
                 setup.check().map_err(at("setup"))?;
                 check_steps(steps, |step, is_last| setup.check_step(step, is_last))
             }
-            Plan::Shard { setup, steps } => {
+            Recorded::Shard { setup, steps } => {
                 setup.check().map_err(at("setup"))?;
                 check_steps(steps, |step, is_last| setup.check_step(step, is_last))
             }
-            Plan::Transactions { setup, steps } => {
+            Recorded::Transactions { setup, steps } => {
                 setup.check().map_err(at("setup"))?;
                 check_steps(steps, |step, is_last| step.check_message(false).and(step.action.check(is_last)))
             }
-            Plan::Model { name, bounds, steps, .. } => {
+            Recorded::Model { name, bounds, steps, .. } => {
                 if specs::all().iter().all(|check| check.name != name) {
                     return Err(at("name")(format!("this build has no model `{name}`")));
                 }
@@ -251,15 +256,15 @@ impl Counterexample {
                 }
                 check_steps(steps, |step, _| step.check_message(false))
             }
-            Plan::Store { steps, .. } => check_steps(steps, |step, _| step.check_message(false)),
-            Plan::Seed { .. } => Ok(()),
+            Recorded::Store { steps, .. } => check_steps(steps, |step, _| step.check_message(false)),
+            Recorded::Seed { .. } => Ok(()),
         }
     }
 
     /// Executes the steps until an oracle fails, and describes the run.
     pub fn replay(&self, mutants: Mutants) -> Replay {
         let watch = match &self.0 {
-            Plan::Seed { scheduler, seed, .. } => Watch::begin(|| (*scheduler, *seed, mutants)),
+            Recorded::Seed { scheduler, seed, .. } => Watch::begin(|| (*scheduler, *seed, mutants)),
             steps => Watch::begin(|| (format!("{steps:?}"), mutants)),
         };
         let Some(violation) = watch.violation() else { return self.execute(mutants, Matching::Exact, true) };
@@ -270,20 +275,20 @@ impl Counterexample {
 
     fn execute(&self, mutants: Mutants, matching: Matching, narrates: bool) -> Replay {
         match &self.0 {
-            Plan::Seed { scheduler: Scheduler::Transactions, seed, .. } => {
+            Recorded::Seed { scheduler: Scheduler::Transactions, seed, .. } => {
                 Self::of_transaction_seed(*seed, mutants).execute(mutants, matching, narrates)
             }
-            Plan::Transactions { setup, steps } => {
+            Recorded::Transactions { setup, steps } => {
                 let replayed = transactions::replay(*setup, steps, mutants, narrates);
-                Replay::new(replayed, |steps| Plan::Transactions { setup: *setup, steps })
+                Replay::new(replayed, |steps| Recorded::Transactions { setup: *setup, steps })
             }
-            Plan::Store { seed, steps } => {
-                Replay::new(store::replay(*seed, steps, mutants, narrates), |steps| Plan::Store {
+            Recorded::Store { seed, steps } => {
+                Replay::new(store::replay(*seed, steps, mutants, narrates), |steps| Recorded::Store {
                     seed: *seed,
                     steps,
                 })
             }
-            Plan::Seed { scheduler, seed, scope } => {
+            Recorded::Seed { scheduler, seed, scope } => {
                 let setup =
                     format!("seed {seed} runs as a whole, because the violation has no recorded steps");
                 let story = Story::new(setup, Vec::new(), vec!["scheduler".to_owned()]);
@@ -292,21 +297,21 @@ impl Counterexample {
                     Replayed::<()> { steps: Vec::new(), skipped: Vec::new(), violation, story: Some(story) };
                 Replay::new(replayed, |_| self.0.clone())
             }
-            Plan::Raft { setup, steps } => {
+            Recorded::Raft { setup, steps } => {
                 let replayed = raft::replay(setup, steps, mutants, matching, narrates);
-                Replay::new(replayed, |steps| Plan::Raft { setup: setup.clone(), steps })
+                Replay::new(replayed, |steps| Recorded::Raft { setup: setup.clone(), steps })
             }
-            Plan::Shard { setup, steps } => {
+            Recorded::Shard { setup, steps } => {
                 let replayed = shard::replay(setup, steps, mutants, matching, narrates);
-                Replay::new(replayed, |steps| Plan::Shard { setup: setup.clone(), steps })
+                Replay::new(replayed, |steps| Recorded::Shard { setup: setup.clone(), steps })
             }
-            Plan::Model { name, bounds, steps, scope } => {
+            Recorded::Model { name, bounds, steps, scope } => {
                 let replayed = model::steps::replay(name, bounds, steps, mutants, *scope, narrates)
                     .unwrap_or_else(|| {
                         let skipped = steps.iter().map(|step| step.id).collect();
                         Replayed { steps: Vec::new(), skipped, violation: None, story: None }
                     });
-                Replay::new(replayed, |steps| Plan::Model {
+                Replay::new(replayed, |steps| Recorded::Model {
                     name: name.clone(),
                     bounds: bounds.clone(),
                     scope: *scope,

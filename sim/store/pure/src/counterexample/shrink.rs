@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 
 use eraft_base::mutants::Mutants;
 
-use super::{Counterexample, Plan, raft, shard};
+use super::{Counterexample, Recorded, raft, shard};
 use crate::core::replay::{Matching, Step};
 
 /// Removing every pair of steps takes a quadratic number of runs, so it is tried only up to this many steps.
@@ -54,11 +54,11 @@ impl Counterexample {
         let mut positions = 0..;
         let mut is_kept = || !positions.next().is_some_and(&mut is_removed);
         match &mut copy.0 {
-            Plan::Raft { steps, .. } => steps.retain(|_| is_kept()),
-            Plan::Shard { steps, .. } => steps.retain(|_| is_kept()),
-            Plan::Transactions { steps, .. } => steps.retain(|_| is_kept()),
-            Plan::Store { steps, .. } | Plan::Model { steps, .. } => steps.retain(|_| is_kept()),
-            Plan::Seed { .. } => {}
+            Recorded::Raft { steps, .. } => steps.retain(|_| is_kept()),
+            Recorded::Shard { steps, .. } => steps.retain(|_| is_kept()),
+            Recorded::Transactions { steps, .. } => steps.retain(|_| is_kept()),
+            Recorded::Store { steps, .. } | Recorded::Model { steps, .. } => steps.retain(|_| is_kept()),
+            Recorded::Seed { .. } => {}
         }
         copy
     }
@@ -66,10 +66,10 @@ impl Counterexample {
     /// Every accepted candidate has a lower cost than its predecessor, so the search ends.
     fn cost(&self) -> (usize, usize) {
         let complexity = match &self.0 {
-            Plan::Raft { setup, steps } => setup.complexity(steps),
-            Plan::Shard { setup, steps } => setup.complexity(steps),
-            Plan::Transactions { steps, .. } => steps.iter().map(|step| step.action.complexity()).sum(),
-            Plan::Store { .. } | Plan::Model { .. } | Plan::Seed { .. } => 0,
+            Recorded::Raft { setup, steps } => setup.complexity(steps),
+            Recorded::Shard { setup, steps } => setup.complexity(steps),
+            Recorded::Transactions { steps, .. } => steps.iter().map(|step| step.action.complexity()).sum(),
+            Recorded::Store { .. } | Recorded::Model { .. } | Recorded::Seed { .. } => 0,
         };
         (self.steps(), complexity)
     }
@@ -77,25 +77,26 @@ impl Counterexample {
     /// Variants with a smaller setup, without the steps that no longer fit it.
     fn simpler_setups(&self) -> Vec<Self> {
         match &self.0 {
-            Plan::Raft { setup, steps } => raft::simpler_setups(setup, steps)
+            Recorded::Raft { setup, steps } => raft::simpler_setups(setup, steps)
                 .into_iter()
                 .filter(|(setup, _)| setup.check().is_ok())
                 .map(|(setup, mut steps)| {
                     steps.retain(|step| setup.check_step(step, true).is_ok());
-                    Self(Plan::Raft { setup, steps })
+                    Self(Recorded::Raft { setup, steps })
                 })
                 .collect(),
-            Plan::Shard { setup, steps } => shard::simpler_setups(setup)
+            Recorded::Shard { setup, steps } => shard::simpler_setups(setup)
                 .into_iter()
                 .filter(|setup| setup.check().is_ok())
                 .map(|setup| {
                     let steps = steps.iter().filter(|step| setup.check_step(step, true).is_ok());
-                    Self(Plan::Shard { steps: steps.cloned().collect(), setup })
+                    Self(Recorded::Shard { steps: steps.cloned().collect(), setup })
                 })
                 .collect(),
-            Plan::Transactions { .. } | Plan::Store { .. } | Plan::Model { .. } | Plan::Seed { .. } => {
-                Vec::new()
-            }
+            Recorded::Transactions { .. }
+            | Recorded::Store { .. }
+            | Recorded::Model { .. }
+            | Recorded::Seed { .. } => Vec::new(),
         }
     }
 
@@ -107,21 +108,27 @@ impl Counterexample {
             steps
         }
         match &self.0 {
-            Plan::Raft { setup, steps } => raft::simpler_action(&steps[at].action)
+            Recorded::Raft { setup, steps } => raft::simpler_action(&steps[at].action)
                 .into_iter()
-                .map(|action| Self(Plan::Raft { setup: setup.clone(), steps: replaced(steps, at, action) }))
+                .map(|action| {
+                    Self(Recorded::Raft { setup: setup.clone(), steps: replaced(steps, at, action) })
+                })
                 .collect(),
-            Plan::Shard { setup, steps } => shard::simpler_actions(&steps[at].action)
+            Recorded::Shard { setup, steps } => shard::simpler_actions(&steps[at].action)
                 .into_iter()
-                .map(|action| Self(Plan::Shard { setup: setup.clone(), steps: replaced(steps, at, action) }))
+                .map(|action| {
+                    Self(Recorded::Shard { setup: setup.clone(), steps: replaced(steps, at, action) })
+                })
                 .collect(),
-            Plan::Transactions { setup, steps } => steps[at]
+            Recorded::Transactions { setup, steps } => steps[at]
                 .action
                 .simpler()
                 .into_iter()
-                .map(|action| Self(Plan::Transactions { setup: *setup, steps: replaced(steps, at, action) }))
+                .map(|action| {
+                    Self(Recorded::Transactions { setup: *setup, steps: replaced(steps, at, action) })
+                })
                 .collect(),
-            Plan::Store { .. } | Plan::Model { .. } | Plan::Seed { .. } => Vec::new(),
+            Recorded::Store { .. } | Recorded::Model { .. } | Recorded::Seed { .. } => Vec::new(),
         }
     }
 }

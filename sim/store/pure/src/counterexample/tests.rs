@@ -47,7 +47,7 @@ fn replay_reproduces_the_campaigns_violation_and_passes_without_the_mutant() {
         );
         assert_eq!(replay.executed, recorded, "{}", entry.id);
         assert_eq!(read.replay(Mutants::default()).violation, None, "{}", entry.id);
-        assert!(!matches!(recorded.0, Plan::Seed { scheduler: Scheduler::Raft, .. }), "{}", entry.id);
+        assert!(!matches!(recorded.0, Recorded::Seed { scheduler: Scheduler::Raft, .. }), "{}", entry.id);
         recorded_mutants += usize::from(recorded.steps() > 0);
     }
     assert!(recorded_mutants >= 25, "only {recorded_mutants} mutants have recorded steps");
@@ -87,7 +87,7 @@ fn replay_of_any_subsequence_passes_on_correct_code() {
         let record = if seed % 4 == 0 { Counterexample::of_shard_seed } else { Counterexample::of_raft_seed };
         let mut recorded = record(seed, correct, Scope::ALL);
         assert!(recorded.steps() > 0, "seed {seed}");
-        if let Plan::Raft { steps, .. } = &mut recorded.0 {
+        if let Recorded::Raft { steps, .. } = &mut recorded.0 {
             steps.push(Step {
                 id: u32::MAX,
                 action: raft::Action::Settle { dice: dice.clone() },

@@ -154,7 +154,7 @@ pub struct Conflict {
 
 /// What is committed.
 #[derive(Clone, Debug, Default)]
-pub struct Ledger {
+pub struct CommitLedger {
     /// What any node knows to be committed.
     pub committed: Table<Committed>,
     /// For each term, how far it and all earlier terms committed, in ascending order.
@@ -171,7 +171,7 @@ pub struct Facts {
     /// The nodes, dead ones too.
     pub nodes: BTreeMap<NodeId, NodeFacts>,
     /// What is committed.
-    pub ledger: Ledger,
+    pub ledger: CommitLedger,
 }
 
 impl Facts {
@@ -206,7 +206,7 @@ impl Facts {
     }
 }
 
-impl Ledger {
+impl CommitLedger {
     /// The highest index that is known to be committed.
     pub fn commit_max(&self) -> Index {
         self.committed.last()
@@ -260,7 +260,7 @@ impl Ledger {
 }
 
 impl NodeFacts {
-    fn step(&mut self, input: &Input, effects: &[Effect], raft: &Raft, ledger: &mut Ledger) {
+    fn step(&mut self, input: &Input, effects: &[Effect], raft: &Raft, ledger: &mut CommitLedger) {
         self.reopened = None;
         self.before = self.now;
         self.now = CoreView::of(raft);
@@ -292,7 +292,7 @@ impl NodeFacts {
         }
     }
 
-    fn open(&mut self, raft: &Raft, applied: Position, ledger: &mut Ledger) {
+    fn open(&mut self, raft: &Raft, applied: Position, ledger: &mut CommitLedger) {
         let log = raft.log();
         let base = log.base();
         let known = self.durable.prefix_at(base.index).filter(|_| {
@@ -320,7 +320,13 @@ impl NodeFacts {
 
     /// Compares the opened state with the disk. A crash keeps the writes that completed, and any number of the next
     /// ones in their order.
-    fn reopened(&self, hard: HardState, opened: &Chain, applied: Position, ledger: &Ledger) -> Reopened {
+    fn reopened(
+        &self,
+        hard: HardState,
+        opened: &Chain,
+        applied: Position,
+        ledger: &CommitLedger,
+    ) -> Reopened {
         let mut disk = self.durable.clone();
         let mut writes = self.pending.iter();
         let mut disk_hard = self.durable_hard;

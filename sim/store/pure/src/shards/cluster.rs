@@ -18,7 +18,7 @@ use super::Broken;
 use super::clients::{Clients, Request};
 use super::controllers::Controllers;
 use super::group::{Group, Map};
-use super::judge::{self, Ledger, Seen};
+use super::judge::{self, Seen, ShardLedger};
 use super::placement;
 use super::premises::controllers::Retention;
 use super::premises::migration::{Applied, ClusterView};
@@ -37,7 +37,7 @@ pub struct Cluster {
     pub controllers: Controllers,
     /// The clients.
     pub clients: Clients,
-    ledger: Ledger,
+    ledger: ShardLedger,
     /// Set if the premises are checked too. The models check only consequences.
     premises: Option<Retention>,
     pub(crate) scope: Scope,
@@ -84,7 +84,7 @@ impl Cluster {
             seen: (1..=groups).map(|id| Seen::new(Group::new(GroupId(id), mutants))).collect(),
             controllers: Controllers::new(shards, history_configs, mutants),
             clients: Clients::new(shards as usize),
-            ledger: Ledger::new(shards as usize),
+            ledger: ShardLedger::new(shards as usize),
             premises: None,
             scope: Scope::ALL,
         }

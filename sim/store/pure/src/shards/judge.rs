@@ -57,9 +57,9 @@ struct Past {
 
 /// The ownership and position history of all shards.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Ledger(Vec<Past>);
+pub struct ShardLedger(Vec<Past>);
 
-impl Ledger {
+impl ShardLedger {
     /// Creates an empty history for `shards` shards.
     pub fn new(shards: usize) -> Self {
         Self(vec![Past::default(); shards])

@@ -41,7 +41,7 @@ use crate::core::seeds::{self, Searched};
 use crate::core::{CoreViolation, Options, Verdict};
 use crate::diagnosis::{Statement, Violation};
 use crate::scope::Scope;
-use world::World;
+use world::ShardWorld;
 
 /// A violation: the oracle and its description.
 pub(crate) type Broken = (&'static str, Statement);
@@ -79,7 +79,7 @@ pub fn run_within(options: &Options, scope: Scope) -> ShardsReport {
 
 pub(crate) fn run_seed(seed: u64, options: &Options, scope: Scope) -> (Stats, Option<Violation>) {
     seeds::caught((crate::scheduler::Scheduler::Shard, seed, options.mutants), || {
-        let mut world = World::new(seed, options.mutants).within(scope);
+        let mut world = ShardWorld::new(seed, options.mutants).within(scope);
         let result = world.run().and_then(|()| world.prove_liveness());
         let result = result
             .and_then(|()| store::seeds_after(seed).try_for_each(|seed| store::run(seed, options.mutants)));

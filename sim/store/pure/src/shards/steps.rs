@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Broken;
 use super::swarm::Swarm;
-use super::world::{Mail, World};
+use super::world::{Mail, ShardWorld};
 use super::{story, violation};
 use crate::core::dice::Dice;
 use crate::core::quiet;
@@ -150,7 +150,7 @@ impl Setup {
         }
     }
 
-    fn world(&self, mutants: Mutants) -> World {
+    fn world(&self, mutants: Mutants) -> ShardWorld {
         // Explicit steps replace the event rates, so any swarm will do.
         let mut dice = Dice::new(0);
         let mut swarm = Swarm::draw(&mut dice);
@@ -158,7 +158,7 @@ impl Setup {
         (swarm.pairs_max, swarm.per_source_max) = (self.pairs_max as usize, self.per_source_max as usize);
         swarm.history_configs = self.history_configs.into();
         swarm.live_groups = self.live_groups;
-        World::with(swarm, dice, mutants).within(self.scope)
+        ShardWorld::with(swarm, dice, mutants).within(self.scope)
     }
 
     /// Checks a setup that was read from a file.
@@ -208,8 +208,8 @@ impl Setup {
 /// Reruns `seed` with a recorder. Returns its setup and the replay of its steps.
 pub(crate) fn record(seed: u64, mutants: Mutants, scope: Scope) -> (Setup, Replayed<Action>) {
     let setup = Setup::of(&Swarm::draw(&mut Dice::new(seed)), scope);
-    let actions = quiet::catch(|| World::new(seed, mutants).within(scope))
-        .map_or_else(|_| Vec::new(), World::run_recorded);
+    let actions = quiet::catch(|| ShardWorld::new(seed, mutants).within(scope))
+        .map_or_else(|_| Vec::new(), ShardWorld::run_recorded);
     let replayed = replay::name_messages(|| setup.world(mutants), &actions);
     (setup, replayed)
 }
@@ -256,7 +256,7 @@ pub(crate) fn simpler_actions(action: &Action) -> Vec<Action> {
     }
 }
 
-impl World {
+impl ShardWorld {
     /// Returns the actions of the random phase, followed by the liveness check if that phase passes.
     fn run_recorded(mut self) -> Vec<(Action, Option<Mail>)> {
         self.recorder();
@@ -333,7 +333,7 @@ impl World {
     }
 }
 
-impl Driven for World {
+impl Driven for ShardWorld {
     type Action = Action;
     type Packet = Mail;
 

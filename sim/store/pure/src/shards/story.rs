@@ -9,7 +9,7 @@ use super::clients::{Request, Wants};
 use super::cluster::{Cluster, Served, place_of};
 use super::steps::{Action, Change, Setup};
 use super::words::{self, configs};
-use super::world::{Mail, World};
+use super::world::{Mail, ShardWorld};
 use crate::core::replay::Route;
 use crate::core::story::{Event, Label, Story};
 use crate::diagnosis::words::count;
@@ -43,7 +43,7 @@ pub(super) fn begin(setup: &Setup) -> Story {
     Story::new(text, Vec::new(), lanes(groups, clients))
 }
 
-impl World {
+impl ShardWorld {
     /// Calls `describe` if the run is being described.
     pub(super) fn narrate(&mut self, describe: impl FnOnce(&mut Story, &Cluster)) {
         if let Some(story) = self.recording.as_mut().and_then(|recording| recording.recorder.story.as_mut()) {

@@ -60,7 +60,7 @@ impl Mail {
     }
 }
 
-pub(super) struct World {
+pub(super) struct ShardWorld {
     pub swarm: Swarm,
     pub stats: Stats,
     pub dice: Dice,
@@ -72,7 +72,7 @@ pub(super) struct World {
     pub recording: Option<Box<Recording>>,
 }
 
-impl World {
+impl ShardWorld {
     pub fn new(seed: u64, mutants: Mutants) -> Self {
         let mut dice = Dice::new(seed);
         let swarm = Swarm::draw(&mut dice);
@@ -433,7 +433,7 @@ impl World {
 }
 
 /// The end of a run: everything heals, and then every shard has to be at its owner.
-impl World {
+impl ShardWorld {
     pub fn prove_liveness(&mut self) -> Result<(), Broken> {
         let down = self.draw_down();
         self.prove_liveness_without(down)

@@ -12,7 +12,12 @@ use eraft_client::{ErrorCode, Topology, discover};
 use eraft_env::caller::Caller;
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::{self as pb, RefusedReason, reply};
+use eraft_sim_plan::scenario::ActionKind;
+use eraft_sim_plan::scenario::places::{self, Place};
+use eraft_sim_plan::schedule::OperationKind;
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::oracles::{API_REFUSAL, API_STATUS};
+use eraft_sim_pure::reference::Reply;
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
 
@@ -20,11 +25,6 @@ use super::ApiClient;
 use super::frontend::Frontend;
 use super::inputs::Inputs;
 use super::protocol::request;
-use crate::reference::Reply;
-use crate::scenario::ActionKind;
-use crate::scenario::oracles::{API_REFUSAL, API_STATUS};
-use crate::scenario::places::{self, Place};
-use crate::schedule::OperationKind;
 
 /// The size at which a page of a scan is full.
 const PAGE_BYTES_MAX: usize = 512 << 10;

@@ -16,14 +16,14 @@ use eraft_proto::api::{self, condition};
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::mutation_result::Result as Did;
 use eraft_proto::kv::{Tags, Write, WriteKind};
+use eraft_sim_cluster::world::Phase;
+use eraft_sim_oracles::observer::calls::Range;
+use eraft_sim_plan::scenario::places;
 use eraft_sim_pure::diagnosis::{Diagnosis, Mention};
 use tonic::{Code, Request, Status};
 
 use super::ApiClient;
 use super::inputs::Inputs;
-use crate::observer::calls::Range;
-use crate::scenario::places;
-use crate::world::Phase;
 
 /// The longest timeout that a call gives to a gateway.
 const GATEWAY_TIMEOUT_MAX: Duration = Duration::from_secs(3);

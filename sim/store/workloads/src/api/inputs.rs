@@ -4,14 +4,14 @@ use bytes::Bytes;
 use eraft_env::random::Draw;
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::{Append, Cas, Delete, Idempotency, Put, Tags, Write, WriteKind};
+use eraft_sim_cluster::world::limits::SLACK_BYTES;
+use eraft_sim_oracles::observer::calls::{Moment, Range};
+use eraft_sim_plan::schedule::OperationKind;
+use eraft_sim_pure::reference::application::{Command, Verb};
+use eraft_sim_pure::reference::hash;
 use prost::Message as _;
 
 use super::ApiClient;
-use crate::observer::calls::{Moment, Range};
-use crate::reference::application::{Command, Verb};
-use crate::reference::hash;
-use crate::schedule::OperationKind;
-use crate::world::limits::SLACK_BYTES;
 
 /// The keys. They include the empty key, neighbors in the bytewise order, and the names of the state machine's own records. None
 /// is a key of the ordinary workload.

@@ -13,15 +13,15 @@ use eraft_proto::kv::RefusedReason::{
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::request::Operation::{Execute, Get, Read};
 use eraft_proto::kv::{self as pb, WriteKind, reply};
+use eraft_sim_oracles::observer::wording;
+use eraft_sim_plan::scenario::places;
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::oracles::API_REFUSAL;
 use eraft_sim_pure::statement;
 
 use super::ApiClient;
 use super::frontend::{Failure, Frontend};
 use super::protocol::request;
-use crate::observer::wording;
-use crate::scenario::oracles::API_REFUSAL;
-use crate::scenario::places;
 
 /// A key that no call writes.
 const KEY: Bytes = Bytes::from_static(b"unused");

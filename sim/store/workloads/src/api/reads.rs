@@ -7,7 +7,10 @@ use eraft_client::Page;
 use eraft_proto::admin::StatusRequest;
 use eraft_proto::admin::admin_client::AdminClient;
 use eraft_proto::kv::ScanResult;
+use eraft_sim_oracles::observer::calls::{Atomic, Calls, Moment, Range};
+use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::diagnosis::{Key, Statement};
+use eraft_sim_pure::oracles::{API_READ, API_STATUS};
 use eraft_sim_pure::statement;
 use madsim::time::timeout;
 use prost::Message as _;
@@ -16,9 +19,6 @@ use super::ApiClient;
 use super::frontend::{Failure, Frontend, result_of};
 use super::inputs::Inputs;
 use super::refusals::Failed;
-use crate::observer::calls::{Atomic, Calls, Moment, Range};
-use crate::scenario::oracles::{API_READ, API_STATUS};
-use crate::scenario::places::Place;
 
 /// The maximum number of pages that one paged scan reads.
 const PAGES_MAX: usize = 4;

@@ -3,15 +3,15 @@
 use eraft_client::ErrorCode;
 use eraft_proto::kv::RefusedReason;
 use eraft_proto::kv::mutation::Operation;
+use eraft_sim_cluster::world::limits::Limits;
+use eraft_sim_oracles::observer::calls::{Calls, Moment, grows};
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::oracles::API_REFUSAL;
+use eraft_sim_pure::reference::application::Command;
 use eraft_sim_pure::statement;
 
 use super::ApiClient;
 use super::frontend::{Failure, Frontend};
-use crate::observer::calls::{Calls, Moment, grows};
-use crate::reference::application::Command;
-use crate::scenario::oracles::API_REFUSAL;
-use crate::world::limits::Limits;
 
 /// A call that has failed.
 pub(super) struct Failed<'a> {
@@ -103,9 +103,9 @@ impl ApiClient {
 #[cfg(test)]
 mod tests {
     use eraft_proto::kv::Put;
+    use eraft_sim_plan::scenario::Cluster;
 
     use super::*;
-    use crate::scenario::Cluster;
 
     /// Violates api.refusal.
     #[test]

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use eraft_proto::kv::{Delete, Put};
+use eraft_sim_oracles::observer::Watcher;
+use eraft_sim_plan::scenario::Cluster;
+use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::exemptions::Exemption;
-use eraft_sim_pure::trace::Recorder;
+use eraft_testbed_core::trace::Recorder;
 
 use super::*;
-use crate::observer::Watcher;
-use crate::scenario::Cluster;
-use crate::scenario::places::Place;
 
 /// Returns the observer of a group of three nodes.
 fn watcher() -> Arc<Watcher> {

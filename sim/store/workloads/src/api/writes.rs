@@ -7,7 +7,12 @@ use eraft_machine::kv::key_of;
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::mutation_result::Result as Did;
 use eraft_proto::kv::{Delete, Idempotency, Put, Tags, Write, WriteKind};
+use eraft_sim_oracles::observer::calls::SessionId;
+use eraft_sim_oracles::observer::wording;
+use eraft_sim_plan::schedule::OperationKind;
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::oracles::API_WRITE;
+use eraft_sim_pure::reference::hash;
 use eraft_sim_pure::statement;
 use futures_util::future::join_all;
 
@@ -15,11 +20,6 @@ use super::ApiClient;
 use super::frontend::{Failure, Frontend, swapped};
 use super::inputs::Inputs;
 use super::refusals::Failed;
-use crate::observer::calls::SessionId;
-use crate::observer::wording;
-use crate::reference::hash;
-use crate::scenario::oracles::API_WRITE;
-use crate::schedule::OperationKind;
 
 /// The retention of idempotency records that the API documents, in milliseconds and in log entries.
 const RETENTION: (u64, u64) = (10 * 60_000, 10_000);

@@ -12,16 +12,15 @@ use eraft_client::history::{Operation, OperationResult, Outcome as Recorded};
 use eraft_client::{Outcome, Refused};
 use eraft_env::link::Party;
 use eraft_env::timers::Clock;
+use eraft_sim_cluster::world::{AGAIN, World};
+use eraft_sim_oracles::observer::{Via, wording};
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::oracles::GATEWAY_ERROR_CODE;
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
 
 use super::Registry;
 use super::transport::{self, Call, Failure, Reply};
-use crate::observer::Via;
-use crate::observer::wording;
-use crate::scenario::oracles::GATEWAY_ERROR_CODE;
-use crate::world::{AGAIN, World};
 
 /// The longest timeout that an attempt gives to the gateway.
 const ATTEMPT_MAX: Duration = Duration::from_secs(3);
@@ -180,8 +179,9 @@ fn wrong_code(failure: &Failure, is_write: bool) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use tonic::Code;
+
+    use super::*;
 
     #[test]
     fn wrong_code_finds_errors_that_contradict_themselves_or_the_request() {

@@ -9,6 +9,9 @@ use std::time::Duration;
 use eraft_base::types::NodeId;
 use eraft_client::internal::*;
 use eraft_client::{Client, ClientOptions, Outcome};
+use eraft_sim_cluster::world::End;
+use eraft_sim_oracles::observer::wording;
+use eraft_sim_plan::scenario::places::{self, Place};
 use eraft_sim_pure::diagnosis::Key;
 use eraft_sim_pure::statement;
 use madsim::runtime::NodeHandle;
@@ -16,9 +19,6 @@ use madsim::time::sleep;
 
 use super::CHECK_EVERY;
 use crate::Clients;
-use crate::observer::wording;
-use crate::scenario::places::{self, Place};
-use crate::world::End;
 
 /// The client's number, which no client of the workload has.
 const NUMBER: u64 = 99;

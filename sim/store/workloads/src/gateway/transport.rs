@@ -22,15 +22,14 @@ use eraft_node::service::gateway::grpc::CODE_KEY;
 use eraft_node::service::gateway::{ETag, Tags, Waited};
 use eraft_proto::api::key_value_client::KeyValueClient;
 use eraft_proto::api::{self as pb, condition};
+use eraft_sim_cluster::net::SimNet;
+use eraft_sim_cluster::world::World;
+use eraft_sim_plan::scenario::places;
+use eraft_sim_plan::scene::label::{GATEWAY_REPLY, GATEWAY_REQUEST};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Request, Status};
-
-use crate::net::SimNet;
-use crate::scenario::places;
-use crate::scene::label::{GATEWAY_REPLY, GATEWAY_REQUEST};
-use crate::world::World;
 
 /// The interval between pings on an idle watch.
 const PING_EVERY: Duration = Duration::from_secs(2);

@@ -6,15 +6,15 @@ use std::time::Duration;
 use eraft_env::link::Party;
 use eraft_env::random::Draw;
 use eraft_proto::txn::{self as pb, Action};
+use eraft_sim_cluster::world::{Phase, World};
+use eraft_sim_oracles::observer::transactions::Commit;
+use eraft_sim_plan::scenario::places;
 use madsim::task::NodeId;
 use madsim::time::sleep;
 use tokio::sync::oneshot;
 
 use super::Caller;
 use super::inputs::{key, only, operation};
-use crate::observer::transactions::Commit;
-use crate::scenario::places;
-use crate::world::{Phase, World};
 
 /// Their numbers as clients, which no client of the workload has. Each blocks some keys for seconds, so a run has only a few.
 pub(super) const NUMBERS: std::ops::Range<u64> = 80..83;

@@ -6,15 +6,17 @@
 use std::time::Duration;
 
 use eraft_base::types::ShardId;
+use eraft_sim_oracles::observer::transactions::{
+    Applied, CLOCK_STEP_MS_MAX, Cause, Change, elements, writer_of,
+};
+use eraft_sim_oracles::observer::wording;
+use eraft_sim_plan::scenario::Action;
 use eraft_sim_pure::allowances::Allowance;
 use eraft_sim_pure::diagnosis::{At, Key, Statement};
+use eraft_sim_pure::oracles::{LEASE_EXPIRES, LEASE_NOT_EARLY};
 use eraft_sim_pure::statement;
 
 use super::{Caller, Failure, Lease, Outcome, Record, words};
-use crate::observer::transactions::{Applied, CLOCK_STEP_MS_MAX, Cause, Change, elements, writer_of};
-use crate::observer::wording;
-use crate::scenario::Action;
-use crate::scenario::oracles::{LEASE_EXPIRES, LEASE_NOT_EARLY};
 
 /// Clock readings are whole milliseconds.
 const ROUNDING: Duration = Duration::from_millis(2);

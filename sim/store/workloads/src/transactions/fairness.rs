@@ -12,17 +12,17 @@ use eraft_client::internal::*;
 use eraft_client::store::{CallOptions, LeaseId, Op, Transaction};
 use eraft_client::{Error, ErrorCode};
 use eraft_env::random::Draw;
+use eraft_sim_cluster::world::AGAIN;
+use eraft_sim_oracles::observer::transactions::Applied;
 use eraft_sim_pure::diagnosis::{Key, Statement};
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::oracles::TXN_FAIRNESS;
 use eraft_sim_pure::statement;
 use futures_util::future::{join_all, try_join, try_join_all};
 use madsim::time::{sleep, timeout};
 
 use super::inputs::{TTL_MS_MAX, lease_number};
 use super::{Caller, Failure, Unmeasured};
-use crate::observer::transactions::Applied;
-use crate::scenario::oracles::TXN_FAIRNESS;
-use crate::world::AGAIN;
 
 /// The lock, the share of the runs that use it, and the number of its waiters in each client.
 const QUEUE: &str = "u/queue";
@@ -252,10 +252,10 @@ fn overtaken(applied: &Applied) -> Option<Statement> {
 #[cfg(test)]
 mod tests {
     use eraft_proto::txn::Acquire;
+    use eraft_sim_oracles::observer::transactions::Change;
+    use eraft_sim_pure::reference::transaction::KeyState;
 
     use super::*;
-    use crate::observer::transactions::Change;
-    use crate::reference::transaction::KeyState;
 
     #[test]
     fn overtaken_finds_a_waiter_that_has_lost_its_place() {
@@ -290,8 +290,13 @@ mod tests {
             }
             applied.keys.insert(QUEUE.into(), holders);
             let at = Duration::from_secs(loss_second);
-            let place = crate::scenario::places::Place::Alone;
-            applied.losses.push(crate::observer::Loss::new(place, eraft_base::types::Index(1), at, at));
+            let place = eraft_sim_plan::scenario::places::Place::Alone;
+            applied.losses.push(eraft_sim_oracles::observer::Loss::new(
+                place,
+                eraft_base::types::Index(1),
+                at,
+                at,
+            ));
             overtaken(&applied).is_none()
         };
         assert!(Exemption::LostQueue.is_used_by(|| assert!(is_fair(2))));

@@ -14,13 +14,13 @@ use eraft_node::service::gateway::grpc::CODE_KEY;
 use eraft_proto::api::coordination_client::CoordinationClient;
 use eraft_proto::api::{self, compare::Expected as Wanted, operation::Kind};
 use eraft_proto::txn::{self as pb, Action, compare::Expected};
+use eraft_sim_plan::scenario::places;
+use eraft_sim_pure::reference::transaction::KeyState;
 use futures_util::{Stream, StreamExt as _, stream};
 use madsim::time::timeout;
 
 use super::inputs::{etag, lease_id};
 use super::{Caller, Outcome};
-use crate::reference::transaction::KeyState;
-use crate::scenario::places;
 
 /// The timeout of the node's own retries.
 const TIMEOUT: Duration = Duration::from_secs(1);

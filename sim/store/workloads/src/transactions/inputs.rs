@@ -9,10 +9,10 @@ use bytes::Bytes;
 use eraft_client::store::{Compare, ETag, LeaseId, Op, Transaction};
 use eraft_env::random::Draw;
 use eraft_proto::txn::{self as pb, Action, compare::Expected};
+use eraft_sim_oracles::observer::transactions::{LISTS, element};
+use eraft_sim_pure::reference::hash;
 
 use super::Record;
-use crate::observer::transactions::{LISTS, element};
-use crate::reference::hash;
 
 pub(crate) const REGISTERS: &str = "t/r";
 /// The key of the lock, and the key to which its holders append.

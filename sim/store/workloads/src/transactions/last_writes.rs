@@ -12,7 +12,11 @@ use eraft_client::{Error, ErrorCode};
 use eraft_env::link::Party;
 use eraft_env::random::Draw;
 use eraft_proto::txn::{self as pb, Action};
+use eraft_sim_cluster::net::Partition;
+use eraft_sim_oracles::observer::transactions::EXTRA;
+use eraft_sim_oracles::observer::wording;
 use eraft_sim_pure::diagnosis::Key;
+use eraft_sim_pure::oracles::{LEASE_EXPIRES, WATCH_EVENTS, WATCH_LAST_WRITE};
 use eraft_sim_pure::statement;
 use futures_util::future::{join, join_all, try_join_all};
 use futures_util::stream::BoxStream;
@@ -22,10 +26,6 @@ use madsim::time::{sleep, timeout};
 use super::inputs::{only, operation};
 use super::watches::Mode;
 use super::{Caller, Failure, Unmeasured};
-use crate::net::Partition;
-use crate::observer::transactions::EXTRA;
-use crate::observer::wording;
-use crate::scenario::oracles::{LEASE_EXPIRES, WATCH_EVENTS, WATCH_LAST_WRITE};
 
 /// The number of keys of a run.
 const KEYS: u64 = 3;

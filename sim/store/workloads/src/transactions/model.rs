@@ -9,17 +9,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eraft_proto::txn::{self as pb, Action, compare::Expected};
+use eraft_sim_oracles::observer::transactions::{Applied, Cause, Change, PREFIX, elements, writer_of};
+use eraft_sim_oracles::observer::wording;
 use eraft_sim_pure::diagnosis::{At, Key, Statement};
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::oracles::{TXN_SERIALIZABLE, VERSION_RISES};
+use eraft_sim_pure::reference::transaction::KeyState;
 use eraft_sim_pure::statement;
 
 use super::calls::LEASE_OF_LOCK;
 use super::inputs::{GUARDED, MUTEX};
 use super::{Call, Failure, Outcome, words};
-use crate::observer::transactions::{Applied, Cause, Change, PREFIX, elements, writer_of};
-use crate::observer::wording;
-use crate::reference::transaction::KeyState;
-use crate::scenario::oracles::{TXN_SERIALIZABLE, VERSION_RISES};
 
 /// The number of a key's states that a violation lists.
 const SHOWN_STATES_MAX: usize = 8;

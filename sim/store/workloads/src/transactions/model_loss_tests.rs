@@ -2,12 +2,12 @@
 
 use eraft_base::types::Index;
 use eraft_machine::kv::USER_PREFIX;
+use eraft_sim_oracles::observer::Loss;
+use eraft_sim_oracles::observer::transactions::element;
+use eraft_sim_plan::scenario::places::Place;
 
 use super::super::inputs::{compare, only, operation};
 use super::*;
-use crate::observer::Loss;
-use crate::observer::transactions::element;
-use crate::scenario::places::Place;
 
 const LOST: &str = "t/r0";
 const OTHER: &str = "t/r1";

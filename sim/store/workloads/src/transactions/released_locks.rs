@@ -6,7 +6,10 @@ use std::time::Duration;
 use eraft_client::internal::*;
 use eraft_client::store::CallOptions;
 use eraft_proto::txn::{self as pb, Action, compare::Expected};
+use eraft_sim_cluster::world::Phase;
+use eraft_sim_plan::scenario::{self, ActionKind};
 use eraft_sim_pure::diagnosis::Key;
+use eraft_sim_pure::oracles::TXN_LOCKS_END;
 use eraft_sim_pure::statement;
 use futures_util::future::{join, join_all};
 use madsim::time::{sleep, timeout};
@@ -14,9 +17,6 @@ use madsim::time::{sleep, timeout};
 use super::Caller;
 use super::calls::LEASE_OF_LOCK;
 use super::inputs::{MUTEX, compare, only, operation};
-use crate::scenario::oracles::TXN_LOCKS_END;
-use crate::scenario::{self, ActionKind};
-use crate::world::Phase;
 
 const TTL: Duration = Duration::from_secs(1);
 /// The time for which each holder keeps the lock.

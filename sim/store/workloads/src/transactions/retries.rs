@@ -10,12 +10,12 @@ use eraft_env::random::Draw;
 use eraft_machine::txn::{is_read_only, keys_of};
 use eraft_proto::txn::{self as pb, Action};
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::oracles::TXN_SERIALIZABLE;
 use futures_util::future::{join, join_all};
 use madsim::time::sleep;
 
 use super::calls::outcome_of;
 use super::{Call, Caller, Outcome, inputs, words};
-use crate::scenario::oracles::TXN_SERIALIZABLE;
 
 /// The longest delay of the second of two concurrent attempts.
 const DELAY_MS_MAX: u64 = 20;

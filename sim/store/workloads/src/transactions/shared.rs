@@ -7,9 +7,9 @@ use eraft_client::history::{Operation, OperationResult, Outcome};
 use eraft_client::store::{Op, Transaction};
 use eraft_env::random::Draw;
 use eraft_env::timers::Clock;
+use eraft_sim_oracles::observer::transactions::SHARED;
 
 use super::{Caller, inputs};
-use crate::observer::transactions::SHARED;
 
 impl Caller {
     pub(super) async fn use_shared_key(&self, draw: &mut Draw) {

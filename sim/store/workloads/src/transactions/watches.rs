@@ -10,8 +10,13 @@ use eraft_client::internal::*;
 use eraft_client::store::{self, Cursor};
 use eraft_client::{Error, ErrorCode};
 use eraft_proto::txn::Event;
+use eraft_sim_cluster::world::Phase;
+use eraft_sim_oracles::observer::transactions::{Applied, LISTS, PREFIX, SHARED};
+use eraft_sim_plan::scenario::ActionKind;
 use eraft_sim_pure::diagnosis::{Key, Statement, Value};
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::oracles::WATCH_EVENTS;
+use eraft_sim_pure::reference::transaction::KeyState;
 use eraft_sim_pure::statement;
 use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream};
@@ -20,11 +25,6 @@ use madsim::time::{sleep, timeout};
 
 use super::inputs::{MUTEX, REGISTERS};
 use super::{Caller, words};
-use crate::observer::transactions::{Applied, LISTS, PREFIX, SHARED};
-use crate::reference::transaction::KeyState;
-use crate::scenario::ActionKind;
-use crate::scenario::oracles::WATCH_EVENTS;
-use crate::world::Phase;
 
 const PREFIXES: [&str; 7] = [PREFIX, PREFIX, LISTS, REGISTERS, "t/r1", MUTEX, SHARED];
 /// Some runs with a forced recovery watch each of these keys once instead, and write them only at the end. A cursor then stays
@@ -257,7 +257,7 @@ impl Caller {
             .await
             .is_err_and(|error| error.code() != ErrorCode::EventsGone)
         {
-            sleep(crate::world::AGAIN).await;
+            sleep(eraft_sim_cluster::world::AGAIN).await;
         }
     }
 

@@ -2,13 +2,13 @@
 
 use eraft_client::ErrorCode;
 use eraft_machine::txn::keys_of;
+use eraft_sim_oracles::observer::wording;
+use eraft_sim_plan::scene::command::transaction_words;
 use eraft_sim_pure::diagnosis::{Key, Statement, Value};
+use eraft_sim_pure::reference::transaction::KeyState;
 use eraft_sim_pure::statement;
 
 use super::{Call, Outcome};
-use crate::observer::wording;
-use crate::reference::transaction::KeyState;
-use crate::scene::command::transaction_words;
 
 /// `call 7 of c1 (put t/r1, get t/r2)`.
 pub(super) fn call(number: usize, call: &Call) -> Statement {

@@ -20,14 +20,14 @@ use eraft_ops::Connection;
 use eraft_proto::admin::Status;
 use eraft_proto::ctrler::change::Change;
 use eraft_proto::ctrler::{Create, Group, Groups};
+use eraft_sim_cluster::disk::{DirectoryCopy, DiskSim};
+use eraft_sim_cluster::world::faultless;
+use eraft_sim_oracles::observer::logs;
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
 
 use super::super::{Admin, FIRST_SEPARATE_DISK};
-use crate::disk::{DirectoryCopy, DiskSim};
-use crate::observer::logs;
-use crate::world::faultless;
 
 pub(super) const GROUP: GroupId = GroupId(100);
 /// Without faults, a request succeeds and a group settles within this time.

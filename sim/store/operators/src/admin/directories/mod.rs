@@ -14,15 +14,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use eraft_env::random::Draw;
 use eraft_proto::admin::notice::Cause;
+use eraft_sim_plan::scene::label::OPERATOR_ACTION;
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::oracles::ADMIN_DIRECTORIES;
 use eraft_sim_pure::statement;
 use madsim::net::NetSim;
 use madsim::net::ipvs::{Scheduler, ServiceAddr};
 use madsim::time::sleep;
 
 use super::{Admin, Order, while_operator};
-use crate::scenario::oracles::ADMIN_DIRECTORIES;
-use crate::scene::label::OPERATOR_ACTION;
 use cluster::{Cluster, PATIENCE};
 
 const ACTS_PER_FAULT: usize = 3;
@@ -153,7 +153,7 @@ impl Operator {
         Ok(())
     }
 
-    fn restart_on(&self, member: usize, snapshot: Option<crate::disk::DirectoryCopy>) {
+    fn restart_on(&self, member: usize, snapshot: Option<eraft_sim_cluster::disk::DirectoryCopy>) {
         self.cluster.restore(member, snapshot);
         self.cluster.start_node(member);
     }

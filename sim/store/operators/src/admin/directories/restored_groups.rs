@@ -21,7 +21,10 @@ use eraft_ops::members::confirm;
 use eraft_proto::admin::Status;
 use eraft_proto::ctrler::Move;
 use eraft_proto::ctrler::change::Change;
+use eraft_sim_cluster::disk::DirectoryCopy;
+use eraft_sim_plan::scene::label::OPERATOR_ACTION;
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::oracles::ADMIN_DIRECTORIES;
 use eraft_sim_pure::statement;
 use futures_util::future::join_all;
 use madsim::time::{Instant, sleep};
@@ -29,9 +32,6 @@ use parking_lot::Mutex;
 
 use super::super::{Admin, Order, while_operator};
 use super::cluster::{Cluster, GROUP, PATIENCE};
-use crate::disk::DirectoryCopy;
-use crate::scenario::oracles::ADMIN_DIRECTORIES;
-use crate::scene::label::OPERATOR_ACTION;
 
 const SHARDS: usize = 3;
 const GROUP_SIZES: [&[usize]; 4] = [&[1, 1], &[3, 1], &[1, 1, 1], &[3, 1, 1]];

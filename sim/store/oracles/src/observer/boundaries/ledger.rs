@@ -12,10 +12,10 @@ use eraft_machine::view::Batch;
 use eraft_proto::kv::{self, command, mutation};
 use eraft_proto::txn::Step;
 use eraft_raft::Entry;
+use eraft_sim_plan::scenario::places::Place;
+use eraft_sim_pure::invariants::shards::DataKey;
 
-use crate::invariants::shards::DataKey;
 use crate::observer::health::command_in;
-use crate::scenario::places::Place;
 
 /// The number of entries that all groups have applied.
 pub(super) type Moment = u64;
@@ -108,14 +108,14 @@ impl Shard {
 }
 
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(super) struct KeyLedger {
     now: Moment,
     /// The last entry of each group that any replica has applied.
     applied: BTreeMap<Place, Index>,
     shards: BTreeMap<u64, Shard>,
 }
 
-impl Ledger {
+impl KeyLedger {
     pub fn now(&self) -> Moment {
         self.now
     }

@@ -5,13 +5,13 @@ use eraft_machine::shardkv::BEHIND_ALL;
 use eraft_proto::kv::done;
 use eraft_proto::shardkv::{self as pb, command::Operation, pulled::What};
 use eraft_raft::{Entry, Payload};
+use eraft_sim_plan::scenario::places::Place;
+use eraft_sim_pure::invariants::shards::{is_deleting, is_here, is_leaving};
 use eraft_sim_pure::statement;
 use prost::Message as _;
 
 use super::reads::wrong_type;
 use super::{Groups, Ruling, broken};
-use crate::invariants::shards::{is_deleting, is_here, is_leaving};
-use crate::scenario::places::Place;
 
 /// One side of the migration of a shard.
 struct Side<'a> {

@@ -24,16 +24,16 @@ use eraft_node::observe::Event;
 use eraft_proto::kv::{self, Lookup, Reply, Request, done, lookup, reply, request};
 use eraft_proto::txn::Form;
 use eraft_raft::Entry;
+use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::diagnosis::{Statement, Violation};
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::invariants::shards::Known;
+use eraft_sim_pure::oracles::BOUNDARY_PREMISES;
 use eraft_sim_pure::statement;
 
 use super::{State, Watcher, wording};
-use crate::invariants::shards::Known;
-use crate::scenario::oracles::BOUNDARY_PREMISES;
-use crate::scenario::places::Place;
 use effects::Drivers;
-use ledger::{Executed, Ledger, Moment};
+use ledger::{Executed, KeyLedger, Moment};
 use reads::{ChangeCursors, Read};
 use transactions::Transactions;
 use writes::Writes;
@@ -82,7 +82,7 @@ type Groups = BTreeMap<GroupId, Known>;
 /// The rules, and the knowledge that they need.
 #[derive(Default)]
 pub(super) struct Boundaries {
-    ledger: Ledger,
+    ledger: KeyLedger,
     drivers: Drivers,
     writes: Writes,
     transactions: Transactions,

@@ -9,13 +9,13 @@ use eraft_machine::kv::change_hash;
 use eraft_proto::ctrler::Query;
 use eraft_proto::kv::{self, done};
 use eraft_proto::txn::{Form, Item};
+use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::diagnosis::{Key, Statement, Value};
 use eraft_sim_pure::statement;
 
-use super::ledger::{Ledger, Moment, Shard};
+use super::ledger::{KeyLedger, Moment, Shard};
 use super::{Arrival, Ruling, broken};
 use crate::observer::transactions::decoded;
-use crate::scenario::places::Place;
 
 pub(super) fn wrong_type() -> Ruling {
     broken(
@@ -169,7 +169,7 @@ impl ChangeCursors {
         poll: &kv::Changes,
         result: &done::Result,
         applied: Index,
-        ledger: &Ledger,
+        ledger: &KeyLedger,
     ) -> Ruling {
         let done::Result::Changes(changes) = result else { return wrong_type() };
         let id_of = |cursor: kv::Cursor| (arrival.node, cursor.log, cursor.position);

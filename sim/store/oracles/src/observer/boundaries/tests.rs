@@ -9,10 +9,10 @@ use eraft_proto::txn::{self, Decision, step::Kind};
 use eraft_raft::{
     Base, Body, Effect, HardState, Input, Log, Membership, Message, Payload, Persist, RequestId, WriteId,
 };
+use eraft_sim_pure::reference::{KEY_RECORDS, LEASES, PENDING};
 use prost::Message as _;
 
 use super::*;
-use crate::reference::{KEY_RECORDS, LEASES, PENDING};
 
 const NODE: NodeId = NodeId(1);
 const PEER: NodeId = NodeId(2);

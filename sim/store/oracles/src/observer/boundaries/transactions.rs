@@ -9,12 +9,12 @@ use eraft_base::types::ShardId;
 use eraft_machine::kv::USER_PREFIX;
 use eraft_proto::txn::{self as pb, Action, Decision, step::Kind};
 use eraft_sim_pure::diagnosis::Key;
+use eraft_sim_pure::reference::{KEY_RECORDS, LEASES, PENDING};
 use eraft_sim_pure::statement;
 
-use super::ledger::{Executed, Ledger};
+use super::ledger::{Executed, KeyLedger};
 use super::{Ruling, broken};
 use crate::observer::transactions::decoded;
-use crate::reference::{KEY_RECORDS, LEASES, PENDING};
 
 /// One attempt to commit.
 type AttemptId = (u64, u64);
@@ -74,7 +74,7 @@ pub(super) struct Transactions {
 }
 
 impl Transactions {
-    pub fn applied(&mut self, executed: &Executed<'_>, ledger: &mut Ledger) -> Ruling {
+    pub fn applied(&mut self, executed: &Executed<'_>, ledger: &mut KeyLedger) -> Ruling {
         let pending = executed.stored.get(PENDING).map(|pending| decoded::<pb::Pending>(*pending));
         let kind = executed.step().and_then(|step| step.kind.as_ref());
         if let Some(kind) = kind {
@@ -91,7 +91,7 @@ impl Transactions {
         kind: &Kind,
         executed: &Executed<'_>,
         pending: Option<&pb::Pending>,
-        ledger: &mut Ledger,
+        ledger: &mut KeyLedger,
     ) -> Ruling {
         let shard = executed.shard;
         let claim_of = |id| pending?.claims.iter().find(|claim| claim.id == id);
@@ -141,7 +141,7 @@ impl Transactions {
         self.prepared.get(&shard).is_some_and(|parts| parts.contains_key(&id))
     }
 
-    fn lock(&mut self, shard: u64, prepare: &pb::Prepare, ledger: &mut Ledger) -> Ruling {
+    fn lock(&mut self, shard: u64, prepare: &pb::Prepare, ledger: &mut KeyLedger) -> Ruling {
         let id = id_of(prepare.id);
         if self.is_prepared(shard, id) {
             return Ok(());
@@ -172,12 +172,12 @@ impl Transactions {
         Ok(())
     }
 
-    fn unlock(&mut self, shard: u64, id: AttemptId, ledger: &mut Ledger) {
+    fn unlock(&mut self, shard: u64, id: AttemptId, ledger: &mut KeyLedger) {
         let part = self.prepared.get_mut(&shard).and_then(|parts| parts.remove(&id));
         part.iter().flat_map(|part| &part.written).for_each(|key| ledger.set_in_doubt(shard, key, false));
     }
 
-    fn decide(&mut self, shard: u64, id: AttemptId, decision: Decision, ledger: &mut Ledger) -> Ruling {
+    fn decide(&mut self, shard: u64, id: AttemptId, decision: Decision, ledger: &mut KeyLedger) -> Ruling {
         self.unlock(shard, id, ledger);
         let primary = self.primaries.entry(id).or_default();
         primary.decision = Some(decision);

@@ -9,12 +9,12 @@ use eraft_machine::txn::is_read_only;
 use eraft_proto::kv::{Execute, Refused, command, mutation};
 use eraft_proto::txn::step::Kind;
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::reference::{LEASES, PENDING};
 use eraft_sim_pure::statement;
 
 use super::ledger::Executed;
 use super::{Ruling, broken};
 use crate::observer::wording;
-use crate::reference::{LEASES, PENDING};
 
 /// A session's ID, and a sequence number.
 type WriteId = (u64, u64, u64);

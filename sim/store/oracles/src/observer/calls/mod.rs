@@ -13,17 +13,17 @@ use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::mutation_result::Result as Did;
 use eraft_proto::kv::{Limits, RefusedReason, WriteKind, command};
 use eraft_raft::{Entry, Input, Timer};
+use eraft_sim_plan::scenario::Cluster;
+use eraft_sim_plan::scenario::places::{self, Place};
 use eraft_sim_pure::diagnosis::Violation;
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::oracles::{API_REFUSAL, API_WRITE};
+use eraft_sim_pure::reference::{Changes, Reply};
 use eraft_sim_pure::statement;
 
 use super::Watcher;
 use super::reference::{Applied, Served, Sizes};
 use crate::observer::wording;
-use crate::reference::{Changes, Reply};
-use crate::scenario::Cluster;
-use crate::scenario::oracles::{API_REFUSAL, API_WRITE};
-use crate::scenario::places::{self, Place};
 use quota::Quota;
 use versions::Versions;
 pub use versions::{Atomic, Range};
@@ -259,7 +259,7 @@ impl Calls {
 
 /// Describes `operation` for traces.
 pub fn describe(operation: &Operation) -> String {
-    crate::reference::words::mutation(operation).to_string()
+    eraft_sim_pure::reference::words::mutation(operation).to_string()
 }
 
 /// Whether the quota applies to `operation`.

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use eraft_base::types::{NodeId, Term};
+use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::exemptions::Exemption;
 
 use super::Moment;
-use crate::scenario::places::Place;
 
 /// The quota state of all nodes.
 pub struct Quota {

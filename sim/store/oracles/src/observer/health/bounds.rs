@@ -6,8 +6,7 @@
 use std::time::Duration;
 
 use eraft_node::replica::Options;
-
-use crate::schedule::{Configuration, DEATH_NOTICE_MS_MAX};
+use eraft_sim_plan::schedule::{Configuration, DEATH_NOTICE_MS_MAX};
 
 /// The maximum latency of the network and of a disk is the minimum plus this multiple of the jitter.
 const JITTER_FACTOR: u64 = 10;

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use eraft_base::types::{NodeId, ShardId};
 use eraft_env::link::Party;
+use eraft_sim_plan::scenario::places::Place;
 
 use super::bounds::{Bounds, GATEWAY_DETOUR};
 use super::disturbances::Disturbances;
 use super::leadership::Leadership;
-use crate::scenario::places::Place;
 
 /// The group that serves a key, and the config that has assigned the key's shard to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,13 +8,13 @@ use eraft_base::types::{Index, NodeId};
 use eraft_env::buggify::Point;
 use eraft_node::observe::Event;
 use eraft_raft::{Effect, Entry, Input, Log};
+use eraft_sim_plan::schedule::Configuration;
 use eraft_sim_pure::allowances::Allowance;
 use eraft_sim_pure::diagnosis::{Statement, Violation};
+use eraft_sim_pure::oracles::RESOURCE_LOG;
 use eraft_sim_pure::statement;
 
 use super::usage::Usage;
-use crate::scenario::oracles::RESOURCE_LOG;
-use crate::schedule::Configuration;
 
 /// A long compaction takes several log writes, so the log may exceed its limit after this many flushes in a row.
 const EXCESSIVE_FLUSHES_MAX: u32 = 3;

@@ -10,9 +10,8 @@ use eraft_node::observe::Event;
 use eraft_raft::quorum::is_quorum;
 use eraft_raft::{Effect, Membership};
 use eraft_sim_pure::diagnosis::Violation;
+use eraft_sim_pure::oracles::RESOURCE_SPACE;
 use eraft_sim_pure::statement;
-
-use crate::scenario::oracles::RESOURCE_SPACE;
 
 /// The last offer of a snapshot that a node has accepted.
 #[derive(Debug)]

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use eraft_base::types::{GroupId, NodeId};
 use eraft_env::link::Party;
+use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::exemptions::Exemption;
-
-use crate::scenario::places::Place;
 
 /// The end of a disturbance that has no duration.
 pub(super) const NEVER: Duration = Duration::MAX;
@@ -203,7 +202,7 @@ mod tests {
     #[test]
     fn had_fault_on_route_excuses_only_watches_that_need_the_faulty_group_during_the_fault() {
         let at = Duration::from_secs;
-        let [faulty, healthy] = [0, 1].map(crate::scenario::places::group);
+        let [faulty, healthy] = [0, 1].map(eraft_sim_plan::scenario::places::group);
         let mut disturbances = Disturbances::new(NEVER);
         disturbances.add(Subject::Party(Party::Node(Place::Group(faulty).node(1))), at(15), at(0));
         let gateway = Place::Group(healthy).node(1);

@@ -11,15 +11,15 @@ use eraft_base::types::{Index, NodeId};
 use eraft_env::buggify::Point;
 use eraft_node::observe::Event;
 use eraft_raft::{Body, Effect, Input, Raft, Timer};
+use eraft_sim_plan::scenario::ActionKind;
+use eraft_sim_plan::schedule::Plan;
 use eraft_sim_pure::allowances::Allowance;
 use eraft_sim_pure::diagnosis::{Statement, Violation};
+use eraft_sim_pure::oracles::DRIVER_PREMISES;
 use eraft_sim_pure::statement;
 
 use super::impact::has_clock_faults;
 use crate::observer::wording;
-use crate::scenario::ActionKind;
-use crate::scenario::oracles::DRIVER_PREMISES;
-use crate::schedule::Plan;
 
 /// While a snapshot is being sent, the log may grow to this multiple of its size limit.
 const SNAPSHOT_LOG_FACTOR: usize = 2;

@@ -9,16 +9,16 @@ use std::time::Duration;
 use eraft_base::types::{NodeId, Term};
 use eraft_env::link::Party;
 use eraft_raft::{Raft, Role};
+use eraft_sim_plan::scenario::ActionKind;
+use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::allowances::Allowance;
 use eraft_sim_pure::diagnosis::Violation;
+use eraft_sim_pure::oracles::AVAILABILITY_FAILOVER;
 use eraft_sim_pure::statement;
 
 use super::bounds::Bounds;
 use super::disturbances::Disturbances;
 use crate::observer::wording;
-use crate::scenario::ActionKind;
-use crate::scenario::oracles::AVAILABILITY_FAILOVER;
-use crate::scenario::places::Place;
 
 /// The exit of a leader that its group could replace.
 #[derive(Clone, Copy, Debug)]

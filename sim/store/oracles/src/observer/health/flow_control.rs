@@ -7,9 +7,8 @@ use eraft_base::types::{Index, NodeId, Term};
 use eraft_raft::{Body, Config, Effect, Entry, Input, Leader, Message, Raft, Refusal, Role};
 use eraft_sim_pure::allowances::Allowance;
 use eraft_sim_pure::diagnosis::{Statement, Violation};
+use eraft_sim_pure::oracles::RESOURCE_FLOW_CONTROL;
 use eraft_sim_pure::statement;
-
-use crate::scenario::oracles::RESOURCE_FLOW_CONTROL;
 
 /// The consecutive AppendEntries requests to one follower that it has not acknowledged: their last index and their size.
 type Window = VecDeque<(Index, usize)>;

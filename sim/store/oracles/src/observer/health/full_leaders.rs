@@ -9,9 +9,8 @@ use eraft_base::types::{NodeId, Term};
 use eraft_node::observe::Event;
 use eraft_raft::{Body, Effect, Flow, Input, Message, Raft, Role, Timer};
 use eraft_sim_pure::diagnosis::Violation;
+use eraft_sim_pure::oracles::RESOURCE_SPACE;
 use eraft_sim_pure::statement;
-
-use crate::scenario::oracles::RESOURCE_SPACE;
 
 /// The heartbeats within which a leader measures its disk and hears of its followers' disks.
 const HEARTBEATS_MAX: u64 = 4;

@@ -9,15 +9,15 @@ use eraft_machine::shardkv::decode_cursor;
 use eraft_machine::view::Batch;
 use eraft_proto::shardkv::{Command, CopyPhase, command::Operation};
 use eraft_raft::{Entry, Payload};
+use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::allowances::Allowance;
 use eraft_sim_pure::diagnosis::{Statement, Violation};
+use eraft_sim_pure::oracles::AVAILABILITY_HANDOVER;
 use eraft_sim_pure::statement;
 use prost::Message as _;
 
 use super::bounds::Bounds;
 use crate::observer::wording;
-use crate::scenario::oracles::AVAILABILITY_HANDOVER;
-use crate::scenario::places::Place;
 
 /// The handovers of a run.
 pub(super) struct Handovers {

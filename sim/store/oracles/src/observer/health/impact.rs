@@ -5,13 +5,13 @@ use std::time::Duration;
 use eraft_base::limits::Limit;
 use eraft_env::buggify::Point;
 use eraft_env::link::Party;
+use eraft_sim_plan::scenario::{ActionKind, Impact};
+use eraft_sim_plan::schedule::{FaultEvent, Plan};
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::oracles::RESOURCE_IDLE;
 
 use super::bounds::Bounds;
 use super::disturbances::{Disturbances, NEVER, Subject};
-use crate::scenario::oracles::RESOURCE_IDLE;
-use crate::scenario::{ActionKind, Impact};
-use crate::schedule::{FaultEvent, Plan};
 
 /// A delayed message takes at most this multiple of the fault's `delay_ms`.
 const DELAY_FACTOR: u32 = 3;
@@ -132,9 +132,10 @@ pub(super) fn record(
 
 #[cfg(test)]
 mod tests {
+    use eraft_sim_plan::scenario::Scenario;
+    use eraft_sim_pure::oracles::{RESOURCE_DISK, RESOURCE_LOG, RESOURCE_SESSIONS};
+
     use super::*;
-    use crate::scenario::Scenario;
-    use crate::scenario::oracles::{RESOURCE_DISK, RESOURCE_LOG, RESOURCE_SESSIONS};
 
     #[test]
     fn applies_to_turns_off_only_the_oracles_that_a_fault_invalidates() {

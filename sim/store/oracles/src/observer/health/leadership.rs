@@ -15,13 +15,13 @@ use eraft_env::link::Party;
 use eraft_raft::{Body, Effect, Flow, Input, Leader, Membership, Message, Raft, Role, Timer};
 use eraft_sim_pure::allowances::Allowance;
 use eraft_sim_pure::diagnosis::{Statement, Violation};
+use eraft_sim_pure::oracles::{AVAILABILITY_CATCH_UP, AVAILABILITY_LEADER};
 use eraft_sim_pure::statement;
 
 use super::bounds::Bounds;
 use super::disturbances::Disturbances;
 use super::usage::Usage;
 use crate::observer::wording;
-use crate::scenario::oracles::{AVAILABILITY_CATCH_UP, AVAILABILITY_LEADER};
 
 /// The round trips that a follower may need besides one per entry and one per term: to be probed after a lost message,
 /// and to learn the commit index.

@@ -2,13 +2,13 @@
 
 use eraft_client::Outcome;
 use eraft_raft::RequestId;
+use eraft_sim_plan::scenario::places::Place;
 
 use super::super::calls::check;
 use super::super::clients::{Clients, Group, Route, Via};
 use super::super::disturbances::{NEVER, Subject};
 use super::super::testing::{Node, message, plan};
 use super::*;
-use crate::scenario::places::Place;
 
 const HEARTBEAT: Duration = Duration::from_millis(50);
 

@@ -30,17 +30,17 @@ use eraft_base::types::{ConfigNum, Index, NodeId, ShardId};
 use eraft_env::link::Party;
 use eraft_node::observe::Event;
 use eraft_raft::Effect;
+use eraft_sim_plan::scenario::ActionKind;
+use eraft_sim_plan::scenario::places::{self, Place};
+use eraft_sim_plan::schedule::{FaultEvent, Plan};
 use eraft_sim_pure::diagnosis::Violation;
-
-use super::{State, Watcher};
-use crate::scenario::ActionKind;
-use crate::scenario::oracles::{
+use eraft_sim_pure::oracles::{
     AVAILABILITY_CATCH_UP, AVAILABILITY_CLIENTS, AVAILABILITY_FAILOVER, AVAILABILITY_HANDOVER,
     AVAILABILITY_LEADER, DRIVER_PREMISES, RESOURCE_FLOW_CONTROL, RESOURCE_LOG, RESOURCE_RESERVE,
     RESOURCE_RETRIES, RESOURCE_SESSIONS, RESOURCE_SPACE, occasions_key,
 };
-use crate::scenario::places::{self, Place};
-use crate::schedule::{FaultEvent, Plan};
+
+use super::{State, Watcher};
 use bounds::Bounds;
 pub use calls::{Access, TimedCall};
 pub use clients::Via;
@@ -249,7 +249,7 @@ impl State {
             let (owner, epoch) = (placement.owner?, placement.epoch.0);
             let tenure = self.shards.groups().get(&owner)?.of(shard).last()?;
             let is_at_rest = tenure.epoch == epoch && tenure.next.is_none();
-            (is_at_rest && crate::invariants::shards::is_here(tenure))
+            (is_at_rest && eraft_sim_pure::invariants::shards::is_here(tenure))
                 .then_some(Route { place: Place::Group(owner), epoch })
         })
     }

@@ -11,14 +11,13 @@ use eraft_machine::view::Batch;
 use eraft_node::observe::Event;
 use eraft_raft::quorum::is_quorum;
 use eraft_raft::{Body, Input, Message, Raft, Timer};
+use eraft_sim_plan::scenario::ActionKind;
+use eraft_sim_plan::scenario::places::Place;
+use eraft_sim_plan::schedule::Plan;
 use eraft_sim_pure::diagnosis::Violation;
+use eraft_sim_pure::invariants::shards::DataKey;
+use eraft_sim_pure::oracles::RESOURCE_RESERVE;
 use eraft_sim_pure::statement;
-
-use crate::invariants::shards::DataKey;
-use crate::scenario::ActionKind;
-use crate::scenario::oracles::RESOURCE_RESERVE;
-use crate::scenario::places::Place;
-use crate::schedule::Plan;
 
 /// What a leader has heard since a disk of its group became low.
 #[derive(Debug)]

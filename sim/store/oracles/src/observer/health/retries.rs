@@ -10,18 +10,17 @@ use bytes::Bytes;
 use eraft_env::frames::Joiner;
 use eraft_env::link::Party;
 use eraft_proto::kv::{self, request::Operation};
+use eraft_sim_plan::scenario::{ActionKind, places};
+use eraft_sim_plan::schedule::Plan;
 use eraft_sim_pure::allowances::Allowance;
 use eraft_sim_pure::diagnosis::Violation;
+use eraft_sim_pure::oracles::RESOURCE_RETRIES;
 use eraft_sim_pure::statement;
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::impact::has_clock_faults;
 use crate::observer::wording;
-use crate::scenario::ActionKind;
-use crate::scenario::oracles::RESOURCE_RETRIES;
-use crate::scenario::places;
-use crate::schedule::Plan;
 
 /// The attempts before the backoff has reached its maximum: twelve during a failover, a redirect, and the doublings.
 const QUICK_ATTEMPTS: u64 = 24;

@@ -16,17 +16,17 @@ use eraft_machine::view::Batch;
 use eraft_proto::kv::{self, ClientId, command::Operation};
 use eraft_proto::shardkv;
 use eraft_raft::{Entry, Payload};
+use eraft_sim_plan::scenario::Cluster;
+use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::diagnosis::{Statement, Violation};
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::invariants::shards::DataKey;
+use eraft_sim_pure::oracles::RESOURCE_SESSIONS;
 use eraft_sim_pure::statement;
 use prost::Message as _;
 
-use crate::invariants::shards::DataKey;
 use crate::observer::Loss;
 use crate::observer::wording;
-use crate::scenario::Cluster;
-use crate::scenario::oracles::RESOURCE_SESSIONS;
-use crate::scenario::places::Place;
 
 /// Covers the rounding of timestamps to milliseconds.
 const ROUNDING_MS: u64 = 2;

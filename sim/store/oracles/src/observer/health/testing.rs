@@ -5,9 +5,8 @@ use eraft_raft::{
     Base, Body, Config, Effect, Entry, HardState, Input, Log, Membership, Message, Payload, Position, Raft,
     Timer,
 };
-
-use crate::scenario::Scenario;
-use crate::schedule::Plan;
+use eraft_sim_plan::scenario::Scenario;
+use eraft_sim_plan::schedule::Plan;
 
 /// Returns a plan of the scenario in `text`.
 pub(super) fn plan(text: &str) -> Plan {

@@ -3,11 +3,11 @@
 
 use std::borrow::Cow;
 
+use eraft_sim_pure::oracles;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Value, json};
 
 use super::transforms::{bounded, described};
-use crate::scenario::oracles;
 use crate::scenario::parameters::{Choice, Flag, Parameter};
 use crate::scenario::step::WORDS;
 use crate::scenario::{ActionKind, Number, Setting, Target, buggify};

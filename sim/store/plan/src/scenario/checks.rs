@@ -1,12 +1,11 @@
 //! Selects the oracles of a scenario.
 
-#[doc(inline)]
-pub use eraft_sim_pure::oracles::*;
+use eraft_sim_pure::oracles::{Applies, ORACLES, Oracle};
 
 use super::{ActionKind, Cluster};
 
 /// The oracles that check a scenario by default. Those that its `actions` bring come last.
-pub fn of(cluster: &Cluster, has_steps: bool, actions: &[ActionKind]) -> Vec<&'static str> {
+pub(super) fn usual(cluster: &Cluster, has_steps: bool, actions: &[ActionKind]) -> Vec<&'static str> {
     let applies = |oracle: &&Oracle| match oracle.applies {
         Applies::Always => true,
         Applies::WithKeys => cluster.ctrlers == 0 || cluster.groups > 0,
@@ -22,6 +21,8 @@ pub fn of(cluster: &Cluster, has_steps: bool, actions: &[ActionKind]) -> Vec<&'s
 
 #[cfg(test)]
 mod tests {
+    use eraft_sim_pure::oracles::*;
+
     use super::*;
 
     /// Oracles that no mutant is expected to violate, each with a test in which it finds a violation.
@@ -212,7 +213,7 @@ mod tests {
     /// A simulated cluster is checked only by the oracles in `ORACLES`.
     #[test]
     fn every_invariant_is_an_oracle() {
-        use crate::invariants::{Suite, configs, shards};
+        use eraft_sim_pure::invariants::{Suite, configs, shards};
         let (configs, shards) = (configs::Configs::default().judged(), shards::Shards::default().judged());
         for (id, _) in Suite::default().judged().chain(configs).chain(shards) {
             assert!(ids().any(|known| known == id), "{id} is missing in oracles/catalogue.rs");
