@@ -679,7 +679,7 @@ fn corpus_artifact_with_a_mutant_fails_only_under_it_and_can_be_renewed() {
     assert_eq!(code("corpus run --dir @out", fake), 2, "an empty corpus checks nothing");
     code("run @fake.toml --seed 13 --out @out", fake);
     let (run, renew) = ("corpus run --dir @out", "corpus renew @out/fake-13-sim-panic.json");
-    assert_eq!(code(renew, fixed::<0>), 2);
+    assert_eq!(code(renew, regressed), 1);
     assert_eq!(code(&format!("{renew} --mutant kv.no_dedup"), fixed::<0>), 0);
     assert_eq!([fixed::<0>, fixed::<5>, regressed].map(|simulate| code(run, simulate)), [0, 1, 1]);
     assert_eq!(code(renew, regressed), 1);
@@ -687,4 +687,31 @@ fn corpus_artifact_with_a_mutant_fails_only_under_it_and_can_be_renewed() {
     assert_eq!([code(renew, fixed::<5>), code(run, fixed::<5>)], [0, 0]);
     let renewed = Artifact::read(&place.path("out/fake-13-sim-panic.json")).unwrap();
     assert_eq!((renewed.seed, renewed.found_by()), (8, 13));
+}
+
+#[test]
+fn corpus_does_not_pass_an_artifact_whose_fault_has_missed() {
+    /// The fault fires from the seed `FROM` on, and the bug then shows at the seed `BAD`.
+    fn build<const FROM: u64, const BAD: u64>(
+        request: &RunRequest,
+        options: &RunOptions,
+    ) -> Result<Outcome, RunError> {
+        let hit = Hit { fault: request.plan.faults[0].id.clone(), at_ms: 0, parties: Vec::new() };
+        let hits = Vec::from_iter((request.seed >= FROM).then_some(hit));
+        let seed = if request.seed == BAD { 13 } else { 19 };
+        Ok(Outcome { hits, ..fake(&RunRequest { seed, ..request.clone() }, options)? })
+    }
+    let place = Place::new();
+    let run = |words: &str, simulate: Simulate| {
+        let mut out = Vec::new();
+        let code = place.run(words, simulate, &mut out).unwrap_or_else(|failure| failure.code);
+        (code, String::from_utf8(out).unwrap())
+    };
+    assert_eq!(run("run @fake.toml --seed 3 --out @out", build::<0, 3>).0, 1);
+    let corpus = |simulate| run("corpus run --dir @out", simulate);
+    let (fixed, drifted, moved, missing) = (build::<0, 99>, build::<4, 99>, build::<4, 7>, build::<50, 99>);
+    assert_eq!([fixed, drifted, moved, missing].map(|simulate: Simulate| corpus(simulate).0), [0, 0, 1, 5]);
+    assert!(corpus(drifted).1.contains("should be renewed"));
+    assert_eq!(run("corpus renew @out/fake-3-sim-panic.json", drifted).0, 0);
+    assert!(!corpus(drifted).1.contains("renew"));
 }

@@ -462,3 +462,39 @@ fn explain_draws_a_passing_seed() {
     assert!(report["messages"].as_u64() > Some(0) && report["operations"].as_u64() > Some(0), "{report}");
     assert!(std::fs::read_to_string(&file).unwrap().contains(r#"<body data-verdict="pass">"#));
 }
+
+#[test]
+fn artifact_starts_experiments() {
+    let directory = tempfile::tempdir().unwrap();
+    let out = directory.path().to_str().unwrap();
+    let mutant = "replication.quorum_off_by_one";
+    let first =
+        lines(&eraft_sim(&["run", SCENARIO, "--mutant", mutant, "--out", out, "-o", "json"])).remove(0);
+    let (found, oracle) =
+        (first["artifact"].as_str().unwrap(), first["violation"]["oracle"].as_str().unwrap());
+    let recorded = std::fs::read(found).unwrap();
+    let replay =
+        |flags: &[&str]| eraft_sim(&[&["replay", found, "--out", out, "-o", "json"], flags].concat());
+    assert_eq!(replay(&["--mutant", "none"]).status.code(), Some(0));
+    assert_ne!(lines(&replay(&["--skip", oracle]))[0]["violation"]["oracle"], oracle);
+    let larger = replay(&["--set", "cluster.nodes=5"]);
+    assert_eq!(larger.status.code(), Some(1), "{larger:?}");
+    let changed = std::fs::read(lines(&larger)[0]["artifact"].as_str().unwrap()).unwrap();
+    let changed: Value = serde_json::from_slice(&changed).unwrap();
+    assert_eq!(changed["plan"]["configuration"]["cluster"]["nodes"], 5);
+    assert_eq!(std::fs::read(found).unwrap(), recorded);
+
+    let scenario = format!("{out}/mine.toml");
+    assert_eq!([0, 1].map(|_| replay(&["--scenario", &scenario]).status.code()), [Some(0), Some(2)]);
+    assert_eq!(eraft_sim(&["run", &scenario, "--mutant", mutant, "--out", out]).status.code(), Some(1));
+}
+
+#[test]
+fn history_in_place_of_an_artifact_or_scenario_is_sent_to_the_checker() {
+    let directory = tempfile::tempdir().unwrap();
+    let history = directory.path().join("history.jsonl").display().to_string();
+    run(&[SCENARIO, "--history", &history]);
+    for command in ["replay", "run"] {
+        assert!(refused(&[command, &history], 2).contains("`eraft-check`"));
+    }
+}

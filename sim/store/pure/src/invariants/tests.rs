@@ -334,6 +334,21 @@ fn an_entry_of_an_earlier_term_committed_by_counting() {
     assert_eq!(fingerprint(result), expected);
 }
 
+#[test]
+fn follower_that_commits_first_is_judged() {
+    for (oracle, term, words) in [
+        ("raft.commit_current_term", 2, "a follower of term 2, commits entry 1 of term 1"),
+        ("raft.ack_durable", 1, "follower n1 commits entry 1"),
+    ] {
+        let mut bench = Bench::new(oracle, &[ONE, TWO, THREE]);
+        let hard = HardState { term: Term(term), vote: None };
+        let mut raft = bench.open(ONE, hard, vec![entry(1, 1, "a")]).expect("a follower violates nothing");
+        let result = bench.step(&mut raft, from(TWO, term, append(vec![entry(1, 1, "a")], 1)), |_| {});
+        let message = result.expect_err("no leader has committed the entry").message.clone();
+        assert!(message.contains(words), "{message}");
+    }
+}
+
 /// The same node with a planted bug.
 fn with_mutant(raft: Raft, mutant: MutantId) -> Raft {
     let mutants = Mutants::with(mutant);

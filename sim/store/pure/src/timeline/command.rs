@@ -145,10 +145,13 @@ fn of_shards(command: &Bytes) -> Option<String> {
     Some(words)
 }
 
+fn key(bytes: &[u8]) -> String {
+    if bytes.is_empty() { "the empty key".to_owned() } else { String::from_utf8_lossy(bytes).into_owned() }
+}
+
 /// What a mutation does.
 pub fn mutation(mutation: Option<&kv::Mutation>) -> String {
     use kv::mutation::Operation;
-    let key = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     match mutation.and_then(|mutation| mutation.operation.as_ref()) {
         Some(Operation::Put(put)) => format!("put {}", key(&put.key)),
         Some(Operation::PutBatch(batch)) => format!("put {} keys", batch.puts.len()),
@@ -222,7 +225,7 @@ fn leases(list: &txn::Leases) -> String {
 /// Describes a transaction, such as `if a matches then put b else get b`.
 pub fn transaction_words(txn::Transaction { compares, then, otherwise }: &txn::Transaction) -> String {
     let operation = |it: &txn::Operation| {
-        let key = it.key.escape_ascii();
+        let key = key(&it.key);
         match it.action() {
             txn::Action::Get => format!("get {key}"),
             txn::Action::Put if it.lease != 0 => format!("put {key} with lease {:016x}", it.lease),
@@ -234,8 +237,7 @@ pub fn transaction_words(txn::Transaction { compares, then, otherwise }: &txn::T
             txn::Action::Attach => format!("attach shard {} to lease {:016x}", it.shard, it.lease),
         }
     };
-    let compared: Vec<String> =
-        compares.iter().map(|it| format!("{} matches", it.key.escape_ascii())).collect();
+    let compared: Vec<String> = compares.iter().map(|it| format!("{} matches", key(&it.key))).collect();
     let [then, otherwise] =
         [then, otherwise].map(|branch| branch.iter().map(operation).collect::<Vec<_>>().join(", "));
     let then = if then.is_empty() && !compared.is_empty() { "nothing" } else { &then };
@@ -311,6 +313,12 @@ mod tests {
         let execute = kv::Execute { sequence: 9, mutation, ..Default::default() };
         let operation = Some(kv::command::Operation::Execute(execute));
         kv::Command { time_ms: 1, operation, ..Default::default() }.encode_to_vec().into()
+    }
+
+    #[test]
+    fn empty_key_is_named() {
+        let operation = Some(kv::mutation::Operation::Delete(Default::default()));
+        assert_eq!(mutation(Some(&kv::Mutation { operation })), "delete the empty key");
     }
 
     #[test]

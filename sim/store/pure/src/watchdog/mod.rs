@@ -9,6 +9,8 @@
 #[cfg(target_os = "linux")]
 mod linux;
 mod runaway;
+#[cfg(all(test, target_os = "linux", not(madsim)))]
+mod tests;
 
 use std::cell::{Cell, OnceCell};
 use std::hash::{DefaultHasher, Hash, Hasher};
