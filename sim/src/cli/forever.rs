@@ -115,7 +115,7 @@ pub(super) fn execute(
     state.seconds = watch.passed();
     let written = desk.save(&state, false);
     // On a full disk, for example, or after a run that broke the simulator.
-    let page = ended.and_then(|()| written).map_err(|Failure { code, message }| Failure {
+    let page = ended.and(written).map_err(|Failure { code, message }| Failure {
         code,
         message: format!("{message}; the campaign stopped; resume it with: {again}"),
     })?;

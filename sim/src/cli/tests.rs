@@ -691,13 +691,13 @@ fn corpus_artifact_with_a_mutant_fails_only_under_it_and_can_be_renewed() {
 
 #[test]
 fn corpus_does_not_pass_an_artifact_whose_fault_has_missed() {
-    /// The fault fires from the seed `FROM` on, and the bug then shows at the seed `BAD`.
-    fn build<const FROM: u64, const BAD: u64>(
+    /// The fault fires under the seeds below `END`, and the bug shows at the seed `BAD`.
+    fn build<const END: u64, const BAD: u64>(
         request: &RunRequest,
         options: &RunOptions,
     ) -> Result<Outcome, RunError> {
         let hit = Hit { fault: request.plan.faults[0].id.clone(), at_ms: 0, parties: Vec::new() };
-        let hits = Vec::from_iter((request.seed >= FROM).then_some(hit));
+        let hits = Vec::from_iter((request.seed < END).then_some(hit));
         let seed = if request.seed == BAD { 13 } else { 19 };
         Ok(Outcome { hits, ..fake(&RunRequest { seed, ..request.clone() }, options)? })
     }
@@ -707,11 +707,11 @@ fn corpus_does_not_pass_an_artifact_whose_fault_has_missed() {
         let code = place.run(words, simulate, &mut out).unwrap_or_else(|failure| failure.code);
         (code, String::from_utf8(out).unwrap())
     };
-    assert_eq!(run("run @fake.toml --seed 3 --out @out", build::<0, 3>).0, 1);
+    assert_eq!(run("run @fake.toml --seed 33 --out @out", build::<99, 33>).0, 1);
     let corpus = |simulate| run("corpus run --dir @out", simulate);
-    let (fixed, drifted, moved, missing) = (build::<0, 99>, build::<4, 99>, build::<4, 7>, build::<50, 99>);
+    let (fixed, drifted, moved, missing) = (build::<99, 99>, build::<30, 99>, build::<30, 7>, build::<5, 99>);
     assert_eq!([fixed, drifted, moved, missing].map(|simulate: Simulate| corpus(simulate).0), [0, 0, 1, 5]);
     assert!(corpus(drifted).1.contains("should be renewed"));
-    assert_eq!(run("corpus renew @out/fake-3-sim-panic.json", drifted).0, 0);
+    assert_eq!(run("corpus renew @out/fake-33-sim-panic.json", drifted).0, 0);
     assert!(!corpus(drifted).1.contains("renew"));
 }

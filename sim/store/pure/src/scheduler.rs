@@ -58,9 +58,9 @@ impl Scheduler {
     /// The name in commands and artifacts.
     pub fn name(self) -> &'static str {
         match self {
-            Self::Raft => "raft",
-            Self::Shard => "shard",
-            Self::Transactions => "transactions",
+            Self::Raft => core::NAME,
+            Self::Shard => shards::NAME,
+            Self::Transactions => transactions::NAME,
         }
     }
 

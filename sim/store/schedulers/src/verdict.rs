@@ -272,8 +272,11 @@ mod tests {
             execute(&Arguments::parse_from(words), &mut Vec::new()).unwrap()
         };
         assert_eq!([replay(&finding, &[]), replay(&finding, &["--check-fix"])], [0, 1]);
-        // Without the mutant, some recorded steps cannot happen, so only a long enough search shows a fix.
-        let fixed = StepArtifact { mutant: None, ..finding };
+        // After a change, the recorded messages are no longer sent, so only a long enough search shows a fix.
+        let steps =
+            serde_json::to_string(&finding.counterexample).unwrap().replace(r#""nth":0"#, r#""nth":9"#);
+        let fixed =
+            StepArtifact { mutant: None, counterexample: serde_json::from_str(&steps).unwrap(), ..finding };
         assert!(!fixed.counterexample.replay(Mutants::default()).skipped.is_empty());
         let check_fix = |seed| {
             replay(&StepArtifact { seed: Some(seed), ..fixed.clone() }, &["--check-fix", "--seeds", "0..20"])

@@ -54,6 +54,8 @@ fn settings(plan: &Plan, mut root: Table) -> Table {
             value.is_float() && values.get(key).is_some_and(Value::is_integer) || !values.contains_key(key)
         }));
         values.extend(kept);
+        // Real groups replace the names that operators would invent.
+        values.retain(|key, _| (name, key) != ("operators", "names") || configuration.cluster.groups == 0);
         root.insert(name.to_owned(), values.into());
     }
     if !configuration.buggify.is_empty() {

@@ -12,7 +12,6 @@ use super::quiet;
 use super::{CoreViolation, Options, VACUITY_SEEDS_MIN, Verdict};
 use crate::cpu::thread_core_seconds;
 use crate::diagnosis::Violation;
-use crate::scheduler::Scheduler;
 use crate::scope::Scope;
 use crate::watchdog::{self, Watch};
 
@@ -84,7 +83,7 @@ pub(crate) fn note_step(step: u64) {
 
 /// Runs one seed; a panic, an endless loop or an abort becomes a violation.
 pub(crate) fn caught<T: Tally>(
-    seed: (Scheduler, u64, Mutants),
+    seed: (&str, u64, Mutants),
     run: impl FnOnce() -> (T, Result<(), Violation>),
 ) -> (T, Option<Violation>) {
     note_step(0);

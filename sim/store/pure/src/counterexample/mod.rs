@@ -115,7 +115,7 @@ impl Replay {
 impl Counterexample {
     /// Records a seed of any scheduler.
     pub fn of_seed(scheduler: Scheduler, seed: u64, mutants: Mutants, scope: Scope) -> Self {
-        if Watch::begin(|| (scheduler, seed, mutants)).violation().is_some() {
+        if Watch::begin(|| (scheduler.name(), seed, mutants)).violation().is_some() {
             return Self(Recorded::Seed { scheduler, seed, scope });
         }
         match scheduler {
@@ -264,7 +264,7 @@ impl Counterexample {
     /// Executes the steps until an oracle fails, and describes the run.
     pub fn replay(&self, mutants: Mutants) -> Replay {
         let watch = match &self.0 {
-            Recorded::Seed { scheduler, seed, .. } => Watch::begin(|| (*scheduler, *seed, mutants)),
+            Recorded::Seed { scheduler, seed, .. } => Watch::begin(|| (scheduler.name(), *seed, mutants)),
             steps => Watch::begin(|| (format!("{steps:?}"), mutants)),
         };
         let Some(violation) = watch.violation() else { return self.execute(mutants, Matching::Exact, true) };

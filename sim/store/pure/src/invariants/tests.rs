@@ -257,6 +257,10 @@ fn an_acknowledgement_without_its_write_and_a_lost_entry() {
 #[test]
 fn a_state_that_runs_ahead_of_the_log() {
     let mut bench = Bench::new("raft.ack_durable", &[ONE, TWO, THREE]);
+    for node in [TWO, THREE] {
+        let hard = HardState { term: Term(1), vote: None };
+        bench.open(node, hard, vec![entry(1, 1, "a")]).expect("a quorum has the entry");
+    }
     let mut raft = bench.fresh(ONE);
     let body = append(vec![entry(1, 1, "a")], 1);
     bench.step(&mut raft, from(TWO, 1, body), |_| {}).expect("an append violates nothing");

@@ -43,6 +43,9 @@ use crate::diagnosis::{Statement, Violation};
 use crate::scope::Scope;
 use world::ShardWorld;
 
+/// The name of this scheduler.
+pub(crate) const NAME: &str = "shard";
+
 /// A violation: the oracle and its description.
 pub(crate) type Broken = (&'static str, Statement);
 
@@ -78,7 +81,7 @@ pub fn run_within(options: &Options, scope: Scope) -> ShardsReport {
 }
 
 pub(crate) fn run_seed(seed: u64, options: &Options, scope: Scope) -> (Stats, Option<Violation>) {
-    seeds::caught((crate::scheduler::Scheduler::Shard, seed, options.mutants), || {
+    seeds::caught((NAME, seed, options.mutants), || {
         let mut world = ShardWorld::new(seed, options.mutants).within(scope);
         let result = world.run().and_then(|()| world.prove_liveness());
         let result = result

@@ -28,6 +28,9 @@ use shard::Shard;
 use workload::Generator;
 pub(crate) use workload::{Setup, Step};
 
+/// The name of this scheduler.
+pub(crate) const NAME: &str = "transactions";
+
 /// The number of steps in a run, before it settles.
 pub(crate) const STEPS: usize = 60;
 
@@ -57,11 +60,9 @@ pub(crate) fn run(options: &Options, scope: Scope) -> seeds::Searched<Counts> {
 }
 
 pub(crate) fn run_seed(seed: u64, mutants: Mutants) -> (Counts, Option<Violation>) {
-    seeds::caught((crate::scheduler::Scheduler::Transactions, seed, mutants), || {
-        match check_seed(seed, mutants) {
-            Ok(counts) => (counts, Ok(())),
-            Err(broken) => (Counts::default(), Err(violation(broken))),
-        }
+    seeds::caught((NAME, seed, mutants), || match check_seed(seed, mutants) {
+        Ok(counts) => (counts, Ok(())),
+        Err(broken) => (Counts::default(), Err(violation(broken))),
     })
 }
 

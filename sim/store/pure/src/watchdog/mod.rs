@@ -32,7 +32,7 @@ mod system {
         Ok(())
     }
 
-    pub(super) fn register(_: &std::sync::Arc<super::Progress>) -> Box<dyn std::any::Any> {
+    pub(super) fn register<T>(_: &T) -> Box<dyn std::any::Any> {
         Box::new(())
     }
 }
