@@ -83,7 +83,8 @@ impl<W: Workload> Client<W> {
         let (both, mut tasks) = (Rc::new((self, send)), Vec::new());
         let mut spawn = |id| {
             let both = both.clone();
-            let task: super::runtime::Task = Box::pin(async move { both.0.perform(id, &both.1).await });
+            let task: super::runtime::Task =
+                Box::pin(async move { both.0.perform_or_replace(id, &both.1).await });
             tasks.push(tokio::task::spawn_local(task));
         };
         while let Some(receiver) = &mut scripted
@@ -114,6 +115,16 @@ impl<W: Workload> Client<W> {
 
     fn record<T>(&self, change: impl FnOnce(&mut Clients<W>, &mut Observer) -> T) -> T {
         self.shared.observe(|observer| change(&mut lock(&self.clients), observer))
+    }
+
+    /// A final operation that fails quickly is followed by others, until its timeout has passed.
+    async fn perform_or_replace(&self, id: RequestId, send: &impl AsyncFn(Call<W>) -> Result<W::Ret, Error>) {
+        let deadline = Instant::now() + self.timeout;
+        let mut next = Some(id);
+        while let Some(id) = next {
+            self.perform(id, send).await;
+            next = if Instant::now() < deadline { lock(&self.clients).replace_final(id) } else { None };
+        }
     }
 
     async fn perform(&self, id: RequestId, send: &impl AsyncFn(Call<W>) -> Result<W::Ret, Error>) {

@@ -265,6 +265,23 @@ impl<W: Workload> Clients<W> {
         Some((node, call.op.clone()))
     }
 
+    /// Adds a new final operation in place of `id`, which has failed, if the run would otherwise end without a final answer.
+    ///
+    /// A client's pool may hold connections to a host that has lost power since, and each of them fails one request.
+    #[cfg(feature = "tokio")]
+    pub fn replace_final(&mut self, id: RequestId) -> Option<RequestId> {
+        let failed = self.calls.get(&id).filter(|call| call.planned.is_final)?.planned.clone();
+        let has_answer = self.calls.values().any(|call| call.planned.is_final && call.answered_by.is_some());
+        if has_answer || !self.are_done() || self.recovery.is_some() || self.are_programs {
+            return None;
+        }
+        let id = self.calls.range(..SCRIPTED_IDS).next_back()?.0 + 1;
+        let op = W::generate(&mut crate::Rng::new(id, "replacement"), id)?;
+        self.calls.insert(id, Call::new(Operation { id, op: serde_json::to_value(&op).ok()?, ..failed }, op));
+        self.open_final += 1;
+        Some(id)
+    }
+
     /// The pause before the next attempt of an operation that has failed, in nanoseconds.
     #[cfg(feature = "tokio")]
     pub fn pause(&self, id: RequestId) -> u64 {
