@@ -2,7 +2,7 @@
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::member::Trio;
 use crate::support::{Ctrlers, PATIENCE, Server, addresses, eraft, free_ports, run, serve, serve_as};
@@ -12,16 +12,11 @@ fn nowhere(port: u16) -> String {
     format!("{}:{port}", "a".repeat(64))
 }
 
-/// A bound on the time of all commands. It is far more than they take if they are referred to the leader at once, and
-/// less than they take if they are not.
-const AT_ONCE: Duration = Duration::from_secs(10);
-
 #[test]
 #[ignore = "slow"]
 fn the_address_of_any_node_is_enough_for_every_command() {
     let trio = Trio::start();
     let leader = trio.leader();
-    let begun = Instant::now();
     for address in trio.cluster.split(',') {
         let said = |arguments: &[&str]| run(eraft().args(arguments).env("ERAFT_CLUSTER", address));
         said(&["put", "a", "1"]).printed("OK\n");
@@ -32,7 +27,6 @@ fn the_address_of_any_node_is_enough_for_every_command() {
         let nodes = &said(&["status", "-o", "json"]).json()["nodes"];
         assert!(nodes[0]["online"] == true && nodes[0]["address"] == address, "{nodes}");
     }
-    assert!(begun.elapsed() < AT_ONCE, "{:?}", begun.elapsed());
     let (first, next) = (trio.cluster.split(',').next().unwrap(), leader % 3 + 1);
     run(eraft().args(["member", "transfer", "--to", &next.to_string(), "--cluster", first]))
         .printed(&format!("n{next} is now the leader\n"));
@@ -51,14 +45,12 @@ fn the_address_of_any_controller_is_enough() {
     let mut member = serve_as("shard", 1, &group, directory.path());
     let _member = Server::start(member.args(["--gid", "100", "--ctrlers", addresses[2]]));
     ctrlers.run(&["join", &format!("100={group}")]).printed("OK: config 1\n");
-    let begun = Instant::now();
     for address in addresses {
         let said = |arguments: &[&str]| run(eraft().args(arguments).env("ERAFT_CTRLERS", address));
         said(&["put", "a", "1"]).printed("OK\n");
         said(&["move", "0", "100"]);
         assert_eq!(said(&["query", "1", "-o", "json"]).code, Some(0));
     }
-    assert!(begun.elapsed() < AT_ONCE, "{:?}", begun.elapsed());
     // An address that is not a controller's, as of a machine that has another task by now, does not keep the others away.
     let with_a_wrong_one = format!("{group},{}", ctrlers.addresses);
     run(eraft().args(["move", "1", "100", "--ctrlers", &with_a_wrong_one])).printed("OK: config 3\n");

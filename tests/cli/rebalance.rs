@@ -27,16 +27,16 @@ fn rebalance_lowers_the_peak_of_a_zipf_load_respects_pins_and_then_moves_nothing
         command.args(arguments).env("ERAFT_CTRLERS", addresses(port, 1));
         command
     };
-    // The five hottest keys are in different shards of group 100, which has the first half of the shards.
+    // The keys are in different shards, and only the five hottest in group 100, which has the first half of the shards. Its share
+    // is then 84%, 66% after one swap, and 53% after two. None of these is so near the limit of 60% that noise decides.
     let shards = |prefix: &str| {
-        (0..5).map(|rank| shard_of(format!("{prefix}{rank}").as_bytes(), SHARDS).0).collect::<Vec<_>>()
+        (0..8).map(|rank| shard_of(format!("{prefix}{rank}").as_bytes(), SHARDS).0).collect::<Vec<_>>()
     };
     let is_skewed = |prefix: &String| {
         let shards = shards(prefix);
-        shards
-            .iter()
-            .enumerate()
-            .all(|(rank, shard)| *shard < SHARDS as u64 / 2 && !shards[..rank].contains(shard))
+        let is_placed =
+            |rank, shard| (shard < SHARDS as u64 / 2) == (rank < 5) && !shards[..rank].contains(&shard);
+        shards.iter().enumerate().all(|(rank, shard)| is_placed(rank, *shard))
     };
     let prefix = (0..).map(|number| format!("{number}/")).find(is_skewed).unwrap();
     let hottest = shards(&prefix)[0];
@@ -56,7 +56,7 @@ fn rebalance_lowers_the_peak_of_a_zipf_load_respects_pins_and_then_moves_nothing
     ]);
     let mut bench = eraft_launcher::dies_with_us(&mut bench).stdout(Stdio::null()).spawn().unwrap();
 
-    let options = ["rebalance", "--by", "requests", "--window", "1s", "--threshold", "25", "-o", "json"];
+    let options = ["rebalance", "--by", "requests", "--window", "1s", "--threshold", "20", "-o", "json"];
     let measure = || {
         wait_for("a measurement of enough requests", || {
             let output = command(&options).output().unwrap();
