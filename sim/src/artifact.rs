@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use eraft_base::untrusted::excerpt;
 use eraft_sim_plan::scenario::{self, Model};
 use eraft_sim_plan::schedule::Plan;
-use eraft_sim_pure::diagnosis::violation::optional_keys;
 use eraft_sim_pure::invocation::program;
+use eraft_sim_pure::oracles::violation::optional_keys;
 use eraft_sim_pure::outcome::{Hit, Outcome, Verdict, Violation};
 use eraft_sim_pure::scope::Scope;
 #[doc(inline)]

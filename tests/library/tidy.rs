@@ -117,10 +117,12 @@ const NODE_LAYERS: Layers = &[&["observe"], &["replica"], &["service"], &["proce
 /// counterexamples.
 const PURE_SIM_LAYERS: Layers = &[
     &["cpu", "coverage", "exemptions", "allowances"],
-    &["assumptions", "invocation", "spelling", "places", "oracles"],
-    &["statement", "diagnosis", "outcome", "scope"],
+    &["assumptions", "invocation", "spelling", "places"],
+    &["statement", "diagnosis"],
+    &["oracles"],
+    &["outcome", "scope"],
     &["watchdog"],
-    &["invariants", "reference"],
+    &["reference", "words"],
     &["core", "shards", "transactions", "model"],
     &["scheduler"],
     &["counterexample", "timeline"],

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{Args, Subcommand};
 use eraft_sim_pure::outcome::Verdict;
-use eraft_sim_schedulers::recurrence::{Conclusion, Ending, Search};
+use eraft_sim_schedulers::recurrence::{Conclusion, Search};
 use eraft_testbed_core::parallel;
 use serde::Serialize;
 
@@ -231,25 +231,15 @@ fn check(
             ))
         },
     )?;
-    let has_failed = report.runs.iter().any(|trial| [Ending::Recurs, Ending::Other].contains(&trial.ending));
-    let facts = report.facts(&crate::fuzz::replay_command(&entry.path), &[]);
-    let told = |labels: &[&str]| {
-        let facts = facts.iter().filter(|(label, _)| labels.contains(label));
-        Vec::from_iter(facts.map(|(label, text)| format!("{label}: {text}"))).join("; ")
-    };
+    if let Some(failure) = report.first_failure(&crate::fuzz::replay_command(&entry.path)) {
+        return Ok((State::Wrong, Some(failure)));
+    }
     let renew = "`corpus renew` records it again";
     Ok(match report.bug {
-        _ if has_failed => (State::Wrong, Some(told(&["violation", "other violation", "reproduce"]))),
         Conclusion::Absent => {
             (State::Reseeded, Some(format!("only under other seeds, because {doubts}; {renew}")))
         }
-        _ => (
-            State::Undecided,
-            Some(format!(
-                "{doubts}; under other seeds it {}; {renew}",
-                told(&["recurs in"]).replacen(':', "", 1)
-            )),
-        ),
+        _ => (State::Undecided, Some(format!("{doubts}; {}; {renew}", report.shortfall()))),
     })
 }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use clap::Args;
-use eraft_sim_schedulers::recurrence::{Conclusion, Report, Search, parse_seeds};
+use eraft_sim_schedulers::recurrence::{Report, Search, parse_seeds};
 
 use super::Failure;
 use super::output::{self, Output};
@@ -73,8 +73,7 @@ impl Options {
             }
             AnyArtifact::Steps(artifact) => search.run_steps(path, &artifact),
         });
-        let report =
-            report.map_err(|failure| if self.check_fix { Conclusion::unknown(failure) } else { failure })?;
+        let report = report.map_err(|failure| search.with_exit_code(failure))?;
         match output {
             Output::Json => output::json(out, &report)?,
             Output::Table | Output::Plain => {

@@ -8,20 +8,21 @@ use std::collections::BTreeSet;
 use eraft_checker::Role;
 use eraft_sim_plan::scenario::fault::seconds;
 use eraft_sim_plan::scenario::places::{self, Place};
-use eraft_sim_plan::scene::label::INJECTED_FAULT;
 use eraft_sim_plan::scene::{Flight, Happening, Scene};
 use eraft_sim_pure::diagnosis::Diagnosis;
 use eraft_sim_pure::outcome::Hit;
+use eraft_sim_pure::timeline::INJECTED_FAULT;
 
+use super::calls;
 use super::evidence::{self, Subjects};
 use super::excerpt::{around, latest};
-use super::logs::{self, Log};
-use super::operations::{self, Asked};
+use super::logs::Log;
+use super::operations::Asked;
+use super::report::Report;
 use super::stall::{LEADER, ROLE, Stall};
-use super::{calls, stage_for};
-use crate::artifact::RunRequest;
-use crate::runner::{self, RunError, RunOptions, Simulate};
 use crate::words::Occurrence;
+#[cfg(madsim)]
+use crate::{artifact::RunRequest, runner::RunError, runner::Simulate};
 
 /// How many of each kind of event are listed.
 const CALLS_MAX: usize = 16;
@@ -50,22 +51,25 @@ const TERM: usize = 0;
 const CANDIDATE: u64 = 2;
 
 /// Runs `request` again to observe it, and returns its events in the order of time.
+#[cfg(madsim)]
 pub(crate) fn of(simulate: Simulate, request: &RunRequest) -> Result<Vec<Occurrence>, RunError> {
-    let stage = stage_for(request);
-    let options = RunOptions { stage: Some(stage.clone()), ..RunOptions::default() };
-    let (ran, log) = logs::of(|| runner::run(simulate, request, &options));
-    let outcome = ran?;
-    let mut scene = stage.lock();
-    let operations = operations::of(&mut scene, &outcome.history);
-    Ok(match &outcome.violation {
-        Some(violation) => {
-            let subjects = Subjects::of(&scene, violation, &operations);
-            let phases = &request.plan.configuration.phases;
-            let stall = Stall::find(&scene, violation, &subjects, phases, &outcome.history);
-            Failure::new(&scene, &violation.oracle, subjects, stall, &operations).events(log, &outcome.hits)
+    Ok(take_from(&mut Report::of(
+        simulate,
+        request,
+        super::report::Wanted { log: true, ..Default::default() },
+    )?))
+}
+
+/// Returns the events of `report` in the order of time, and consumes its log.
+pub(super) fn take_from(report: &mut Report<'_>) -> Vec<Occurrence> {
+    let log = std::mem::take(&mut report.log);
+    let Report { scene, operations, outcome, .. } = &*report;
+    match outcome.violation.as_ref().zip(report.focus()) {
+        Some((violation, (subjects, stall))) => {
+            Failure::new(scene, &violation.oracle, subjects, stall, operations).events(log, &outcome.hits)
         }
         None => latest(log.calls.into_iter().map(|(_, call)| call).collect(), CALLS_MAX, "calls and results"),
-    })
+    }
 }
 
 /// A run with a violation.

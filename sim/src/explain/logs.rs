@@ -31,7 +31,7 @@ mod capture {
 
     use eraft_sim_oracles::observer::logs::TARGET;
     use eraft_sim_plan::scenario::{ActionKind, places};
-    use eraft_sim_plan::scene::label::{INJECTED_FAULT, OPERATOR_ACTION, REMARK};
+    use eraft_sim_pure::timeline::{INJECTED_FAULT, OPERATOR_ACTION, REMARK};
     use parking_lot::Mutex;
     use tracing::subscriber::NoSubscriber;
     use tracing::{Dispatch, Level};

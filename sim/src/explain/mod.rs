@@ -1,7 +1,4 @@
 //! Renders a run as an HTML timeline of messages, node states and the violation (`explain`).
-//!
-//! The artifact is replayed with a [`Scene`], which records the events that are normally only hashed into the
-//! digest. Recording adds no events, so the digest is unchanged.
 
 pub(crate) mod account;
 mod calls;
@@ -9,21 +6,23 @@ mod excerpt;
 mod logs;
 pub mod operations;
 mod page;
+mod report;
 mod stall;
 #[cfg(madsim)]
 pub(crate) mod state;
 
-pub use eraft_sim_plan::scene::{self, Scene, Stage, command, label, lexicon};
+pub use eraft_sim_plan::scene::{Scene, lexicon};
 pub use page::page;
 
 use eraft_checker::Role;
-use eraft_sim_pure::timeline::evidence;
+use eraft_sim_pure::timeline::{OPERATOR_ACTION, evidence};
 #[cfg(madsim)]
 pub(crate) use eraft_sim_schedulers::drawing as finding;
 use eraft_testbed_core::timeline::Trials;
 
 use crate::artifact::{Artifact, RunRequest};
-use crate::runner::{self, RunError, RunOptions, Simulate};
+use crate::runner::{RunError, Simulate};
+use report::{Report, Wanted};
 
 /// A rendered timeline.
 #[derive(Clone, Debug, PartialEq)]
@@ -56,31 +55,26 @@ pub(crate) fn draw_run(
     trials: Vec<Trials>,
 ) -> Result<Drawing, RunError> {
     let (artifact, label) = recorded.unzip();
-    let stage = stage_with_replicas(request);
-    let options = RunOptions { stage: Some(stage.clone()), ..RunOptions::default() };
-    let outcome = runner::run(simulate, request, &options)?;
-    let diagnosis =
-        outcome.violation.as_ref().map(|violation| violation.diagnosis.clone()).unwrap_or_default();
     let (shrunk_from, original_seed) =
         artifact.map(|it| (it.shrunk_from, it.original_seed)).unwrap_or_default();
-    let shown = Artifact { shrunk_from, original_seed, ..Artifact::new(request, &outcome) };
     // A run that has not been shrunk has too many events to list.
-    let events = if shrunk_from.is_some() { Some(account::of(simulate, request)?) } else { None };
-    let mut scene = stage.lock();
-    let operations = operations::of(&mut scene, &outcome.history);
+    let has_account = shrunk_from.is_some();
+    let mut report =
+        Report::of(simulate, request, Wanted { log: has_account, replicas: true, until_ms: None })?;
+    let events = has_account.then(|| account::take_from(&mut report));
+    let stall = report.focus().and_then(|(_, stall)| stall);
+    let Report { outcome, mut scene, operations, .. } = report;
+    let diagnosis =
+        outcome.violation.as_ref().map(|violation| violation.diagnosis.clone()).unwrap_or_default();
+    let shown = Artifact { shrunk_from, original_seed, ..Artifact::new(request, &outcome) };
     // A violation during the run is its last event, so the timeline keeps the end. The history is checked
     // only after the run, so for that kind of violation the timeline keeps the part around the
     // non-linearizable operation.
     let unplaceable = operations.iter().find(|operation| operation.role == Some(Role::Unplaceable));
-    let phases = &request.plan.configuration.phases;
-    let stall = outcome.violation.as_ref().and_then(|violation| {
-        let subjects = evidence::Subjects::of(&scene, violation, &operations);
-        stall::Stall::find(&scene, violation, &subjects, phases, &outcome.history)
-    });
     let actions = take_operator_actions(&mut scene);
     let unplaceable_at = unplaceable.filter(|_| outcome.is_complete).map(|operation| operation.begin);
     if let Some(at) = diagnosis.at_us {
-        let Scene { happenings, kinds, .. } = &mut *scene;
+        let Scene { happenings, kinds, .. } = &mut scene;
         happenings
             .iter_mut()
             .filter(|event| kinds.word(event.kind) == "violation")
@@ -92,7 +86,7 @@ pub(crate) fn draw_run(
         None => scene.trim(diagnosis.at_us.or(unplaceable_at)),
     }
     for (at, lane, text) in actions {
-        scene.happened(at, &lane, self::label::OPERATOR_ACTION, &text, 0, (0, 0));
+        scene.happened(at, &lane, OPERATOR_ACTION, &text, 0, (0, 0));
     }
     let is_drawn = scene.happenings.iter().any(|event| scene.kinds.word(event.kind) == "violation");
     // A violation in the history is found after the run, so it is not an event of the run.
@@ -111,23 +105,10 @@ pub(crate) fn draw_run(
     })
 }
 
-/// An empty stage with a lane for each node and client of `request`.
-pub(crate) fn stage_for(request: &RunRequest) -> Stage {
-    let (nodes, clients) = request.plan.configuration.names();
-    Stage::new(Scene::new(nodes.into_iter().chain(clients)))
-}
-
-/// Like [`stage_for`], and the run also records the logs, shards and keys of its nodes.
-fn stage_with_replicas(request: &RunRequest) -> Stage {
-    let stage = stage_for(request);
-    stage.lock().replicas = Some(scene::replicas_of(&request.plan.configuration.names().0));
-    stage
-}
-
 /// Removes the operators' actions from `scene`, so that they can be added again after a long run has been trimmed.
 fn take_operator_actions(scene: &mut Scene) -> Vec<(u64, String, String)> {
     let Scene { happenings, kinds, lanes, texts, .. } = scene;
-    let actions = happenings.extract_if(.., |event| kinds.word(event.kind) == label::OPERATOR_ACTION);
+    let actions = happenings.extract_if(.., |event| kinds.word(event.kind) == OPERATOR_ACTION);
     actions
         .map(|event| (event.at, lanes.word(event.lane).to_owned(), texts.word(event.text).to_owned()))
         .collect()

@@ -195,8 +195,8 @@ fn last_node_event(scene: &Scene) -> Option<Stall> {
 mod tests {
     use eraft_base::types::ShardId;
     use eraft_sim_plan::scene::STATE_NUMBERS;
-    use eraft_sim_plan::scene::command::About;
     use eraft_sim_pure::diagnosis::{Client, Statement};
+    use eraft_sim_pure::words::command::About;
 
     use super::*;
 

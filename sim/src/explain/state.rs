@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use eraft_testbed_core::timeline::{Cell, Reading, Replica};
 use serde::Serialize;
 
+use super::report::{Report, Wanted};
 use crate::artifact::RunRequest;
-use crate::runner::{self, RunError, RunOptions, Simulate};
+use crate::runner::{RunError, Simulate};
 
 /// The text lists this many of each group's last entries, and of the keys that changed last. JSON has all of them.
 const ENTRIES_LISTED: usize = 8;
@@ -129,14 +130,8 @@ impl Node {
 impl State {
     /// Runs `request` until `at_us`. If the run ends earlier, this is its last state.
     pub fn of_run(simulate: Simulate, request: &RunRequest, at_us: u64) -> Result<Self, RunError> {
-        let stage = super::stage_with_replicas(request);
-        let until_ms = Some(at_us / 1_000 + 1);
-        runner::run(
-            simulate,
-            request,
-            &RunOptions { stage: Some(stage.clone()), until_ms, ..RunOptions::default() },
-        )?;
-        let scene = stage.lock();
+        let wanted = Wanted { replicas: true, until_ms: Some(at_us / 1_000 + 1), ..Wanted::default() };
+        let Report { scene, .. } = Report::of(simulate, request, wanted)?;
         let replicas = scene.replicas.iter().flat_map(|replicas| replicas.at(at_us));
         let nodes = replicas.map(|(replica, cells)| Node::new(replica, &cells)).collect();
         Ok(Self { at_us: at_us.min(scene.end), nodes })

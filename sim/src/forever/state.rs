@@ -94,7 +94,8 @@ impl State {
             let findings = std::mem::take(state.tally.findings_mut());
             state.tally = Tally::default();
             *state.tally.findings_mut() = findings;
-            (state.build_seconds, state.is_rerun_due) = (state.seconds, true);
+            state.build_seconds = state.seconds;
+            state.is_rerun_due = true;
         }
         Ok(Some(state))
     }

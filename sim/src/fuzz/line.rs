@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use eraft_sim_plan::schedule::is_zero;
-use eraft_sim_pure::diagnosis::violation::optional_keys;
 pub use eraft_sim_pure::invocation::{replay_command, shrink_command};
+use eraft_sim_pure::oracles::violation::optional_keys;
 use eraft_sim_pure::outcome::{Outcome, Verdict, Violation};
 use eraft_testbed_core::digest::hex;
 use serde::{Deserialize, Serialize};

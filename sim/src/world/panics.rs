@@ -5,7 +5,8 @@ use std::ffi::{CStr, c_char, c_int};
 use std::sync::Once;
 
 use eraft_sim_plan::scenario::places;
-use eraft_sim_pure::diagnosis::{Client, Statement, Violation};
+use eraft_sim_pure::diagnosis::{Client, Statement};
+use eraft_sim_pure::oracles::Violation;
 use eraft_sim_pure::statement;
 
 use crate::runner::Panicked;

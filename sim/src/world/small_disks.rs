@@ -15,9 +15,9 @@ use eraft_sim_cluster::world::World;
 use eraft_sim_oracles::observer::DiskLevels;
 use eraft_sim_plan::scenario::ActionKind;
 use eraft_sim_plan::scenario::places::Place;
-use eraft_sim_pure::diagnosis::{Statement, Violation};
-use eraft_sim_pure::invariants::shards::DataKey;
-use eraft_sim_pure::oracles::RESOURCE_SPACE;
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::oracles::shards::DataKey;
+use eraft_sim_pure::oracles::{RESOURCE_SPACE, Violation};
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
 

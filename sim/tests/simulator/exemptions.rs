@@ -9,6 +9,7 @@ use eraft_sim::runner::{RunOptions, run};
 use eraft_sim_plan::scenario::{Override, Scenario};
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::outcome::{Outcome, Verdict};
+use eraft_testbed_core::parallel;
 use serde::Deserialize;
 
 /// A change of the product or of a scenario changes its runs, so a row that has lost its seed searches this many.
@@ -107,7 +108,9 @@ fn exemption_tests_exist_and_name_their_exemptions() {
 #[test]
 #[ignore = "slow"]
 fn exemptions_hide_no_mutant_that_acts_just_outside_of_them() {
-    for row in table().runs {
+    let rows = table().runs;
+    parallel::map(rows.len(), parallel::processors(), |position| {
+        let row = &rows[position];
         let key = by_id(&row.exemption).unwrap_or_else(|| panic!("the catalogue lacks {row:?}")).key();
         let source = row.source();
         let outcome = |seed, mutant| -> Outcome {
@@ -137,5 +140,5 @@ fn exemptions_hide_no_mutant_that_acts_just_outside_of_them() {
         };
         let seed = search(row.seed, "reports the mutant", &is_reported);
         search(row.correct_seed.unwrap_or(seed), "passes", &is_excused);
-    }
+    });
 }

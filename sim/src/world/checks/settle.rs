@@ -9,7 +9,7 @@ use eraft_proto::shardkv::Tenure;
 use eraft_proto::shardkv::tenure::{Next, Stage};
 use eraft_sim_plan::scenario::places::{self, Place};
 use eraft_sim_pure::diagnosis::Statement;
-use eraft_sim_pure::invariants::shards::{DataKey, Known, is_here};
+use eraft_sim_pure::oracles::shards::{DataKey, Known, is_here};
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
 
@@ -79,7 +79,7 @@ impl Checks<'_> {
         // A store without any data proves nothing, so it does not count as a check.
         self.world.judged("shard.no_leak", u64::from(!found.is_empty()));
 
-        let has_journal = store.keys().any(|key| eraft_sim_pure::invariants::shards::is_journal(key));
+        let has_journal = store.keys().any(|key| eraft_sim_pure::oracles::shards::is_journal(key));
         leaked(node, &owned, found).or_else(|| {
             has_journal
                 .then(|| statement!("{node} still stores the journal of a finished shard migration", node))

@@ -15,8 +15,8 @@ use eraft_sim_cluster::world::AGAIN;
 use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_plan::scenario::{ActionKind, CommandKind, places};
 use eraft_sim_plan::schedule::{FaultEvent, Placed};
-use eraft_sim_pure::diagnosis::Violation;
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::oracles::Violation;
 use eraft_sim_pure::statement;
 use madsim::runtime::NodeHandle;
 

@@ -9,7 +9,7 @@ pub use eraft_testbed_core::verdict::{Hit, Verdict};
 pub use measurements::{Ending, MeasuredOperation, Measurements, Traffic};
 
 use crate::coverage::Coverage;
-pub use crate::diagnosis::Violation;
+pub use crate::oracles::Violation;
 use eraft_testbed_core::digest::{Checkpoint, Trail};
 use eraft_testbed_core::trace::Record;
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::seeds::Searched;
 use crate::core::{self, CoreViolation, Options, Verdict};
-use crate::diagnosis::Violation;
+use crate::oracles::Violation;
 use crate::scope::Scope;
 use crate::shards;
 use crate::transactions;

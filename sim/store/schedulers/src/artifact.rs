@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use eraft_base::mutants::Mutants;
 use eraft_sim_pure::counterexample::{Counterexample, Replay};
-use eraft_sim_pure::diagnosis::violation::keys;
+use eraft_sim_pure::oracles::violation::keys;
 use eraft_sim_pure::outcome::Violation;
 use eraft_testbed_core::digest::hex;
 use eraft_testbed_core::files::{self, ArtifactError, file_word, malformed_at};

@@ -89,11 +89,6 @@ pub enum Conclusion {
 }
 
 impl Conclusion {
-    /// With the usual exit codes, `git bisect run` would blame a commit that cannot run the artifact.
-    pub fn unknown(failure: Failure) -> Failure {
-        Failure { code: Self::Unknown.exit_code(), ..failure }
-    }
-
     /// The codes by which `git bisect run` calls a commit bad or good, or skips it.
     pub fn exit_code(self) -> u8 {
         match self {
@@ -142,6 +137,11 @@ pub struct Search {
 }
 
 impl Search {
+    /// Gives an error of `--check-fix` the code by which `git bisect run` skips a commit, because it cannot run the artifact.
+    pub fn with_exit_code(&self, failure: Failure) -> Failure {
+        if self.checks_fix { Failure { code: Conclusion::Unknown.exit_code(), ..failure } } else { failure }
+    }
+
     /// Runs the artifact at `path` under the seeds of its scheduler.
     pub fn run_steps(&self, path: &Path, artifact: &StepArtifact) -> Result<Report, Failure> {
         if artifact.seed.is_none() && self.seeds.is_some() {
@@ -207,6 +207,20 @@ impl Search {
 }
 
 impl Report {
+    /// Describes the first run that failed, and how to repeat it with the command `replay`.
+    pub fn first_failure(&self, replay: &str) -> Option<String> {
+        let trial = self.runs.iter().find(|trial| [Ending::Recurs, Ending::Other].contains(&trial.ending))?;
+        let violation = trial.violation.as_ref().map(|it| format!("{}: {}; ", it.oracle, it.message));
+        Some(format!("{}reproduce: {}", violation.unwrap_or_default(), command(replay, trial.variant)))
+    }
+
+    /// Says how far the passing runs fall short of evidence.
+    pub fn shortfall(&self) -> String {
+        let passes = self.runs.iter().filter(|trial| trial.ending == Ending::Pass).count();
+        let runs = count(self.runs.len() as u64, "run");
+        format!("{passes} of {runs} under other seeds had all its faults, and {} are needed", self.passes_min)
+    }
+
     /// The output rows. `replay` is the command that replays the artifact, and `from` has the moments of `--from`.
     pub fn facts(&self, replay: &str, from: &[u64]) -> Vec<(&'static str, String)> {
         let mut facts = Vec::new();

@@ -20,7 +20,7 @@ use eraft_testbed_core::{files, output, parallel};
 use crate::artifact::StepArtifact;
 use crate::checks::Premises;
 use crate::output::Output;
-use crate::recurrence::{self, Conclusion, parse_seeds};
+use crate::recurrence::{self, parse_seeds};
 use crate::{drawing, mutants, replay};
 
 /// A failure is drawn as far as it was shrunk in this time. `cargo sim shrink` continues from there.
@@ -111,8 +111,7 @@ impl Command {
             stop: Default::default(),
         };
         let report = artifact.and_then(|artifact| search.run_steps(path, &artifact));
-        let report =
-            report.map_err(|failure| if *check_fix { Conclusion::unknown(failure) } else { failure })?;
+        let report = report.map_err(|failure| search.with_exit_code(failure))?;
         output::facts(out, &report.facts(&replay_command(path), &[]))?;
         Ok(report.bug.exit_code())
     }

@@ -20,7 +20,7 @@ use eraft_machine::view::Batch;
 use eraft_sim_oracles::observer::logs;
 use eraft_sim_plan::scenario::places;
 use eraft_sim_plan::scene::Stage;
-use eraft_sim_plan::scene::label::REMARK;
+use eraft_sim_pure::timeline::REMARK;
 use eraft_storage::StorageError;
 use madsim::time::TimeHandle;
 use parking_lot::{Mutex, MutexGuard};

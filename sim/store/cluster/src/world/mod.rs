@@ -36,8 +36,8 @@ use eraft_sim_plan::scenario::places::{self, Place};
 use eraft_sim_plan::scenario::{ActionKind, Model};
 use eraft_sim_plan::scene::{Stage, label};
 use eraft_sim_plan::schedule::{FaultEvent, Leak, Plan};
-use eraft_sim_pure::diagnosis::{Statement, Violation};
-use eraft_sim_pure::oracles::RESOURCE_RETRIES;
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::oracles::{RESOURCE_RETRIES, Violation};
 use eraft_sim_pure::outcome::{Hit, Traffic};
 use eraft_testbed_core::trace::Recorder;
 use madsim::runtime::{Handle, NodeHandle};
@@ -130,14 +130,10 @@ impl World {
             disk.configure_node(*node, disk_with(own.disk));
         }
         disk.log_to(stage.clone());
-        let watcher = Watcher::new(recorder, &configuration.cluster, &configuration.checks, stage.clone());
         let extremes = latencies::with_extremes(plan, &model);
         let extremes = extremes.as_ref().unwrap_or(plan);
-        watcher.monitor_health(extremes);
+        let watcher = Watcher::new(recorder, extremes, mutants, stage.clone());
         watcher.set_liveness_caveat(latencies::liveness_caveat(&extremes.configuration));
-        if !plan.steps.is_empty() {
-            watcher.keep_ledger();
-        }
         let notice = latencies::notice(&model);
         let net = NetConfig { link: latencies::link(&configuration.network, &model, None), notice };
         let net = SimNet::new(seed, net);
@@ -221,7 +217,7 @@ impl World {
 
     /// Whether the plan has a fault of this kind.
     pub fn plans(&self, kind: ActionKind) -> bool {
-        self.plan.faults.iter().any(|fault| fault.kind() == kind)
+        self.plan.has(kind)
     }
 
     /// Whether a fault of a `wanted` kind has started.

@@ -16,11 +16,11 @@ use eraft_proto::ctrler::{Registration, Registry};
 use eraft_proto::raft::{AppliedState, Entry, GroupIdentity, GroupRecord, HardState, Identities};
 use eraft_sim_plan::scenario::ActionKind;
 use eraft_sim_plan::scenario::places::{self, Place};
-use eraft_sim_plan::scene::label::OPERATOR_ACTION;
 use eraft_sim_plan::schedule::FaultEvent;
 use eraft_sim_pure::oracles::{FENCING_FOREIGN, FENCING_SUPERSEDED};
 use eraft_sim_pure::outcome::Hit;
 use eraft_sim_pure::statement;
+use eraft_sim_pure::timeline::OPERATOR_ACTION;
 use madsim::time::sleep;
 use prost::Message;
 

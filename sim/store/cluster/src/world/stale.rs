@@ -8,7 +8,7 @@ use std::time::Duration;
 use eraft_base::types::{NodeId, ShardId};
 use eraft_env::link::Party;
 use eraft_sim_plan::scenario::places::Place;
-use eraft_sim_pure::invariants::shards::{is_here, serving};
+use eraft_sim_pure::oracles::shards::{is_here, serving};
 use madsim::time::sleep;
 
 use super::World;

@@ -12,8 +12,8 @@ use eraft_proto::admin::{CompareRequest, Compared};
 use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::exemptions::Exemption;
-use eraft_sim_pure::invariants::shards::DataKey;
 use eraft_sim_pure::oracles::ADMIN_COMPARE;
+use eraft_sim_pure::oracles::shards::DataKey;
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
 

@@ -15,12 +15,12 @@ use eraft_proto::shardkv::{Tenure, tenure::Stage};
 use eraft_sim_cluster::world::End;
 use eraft_sim_plan::scenario::ActionKind::{ClientGateway, ClientTransactions, OpsBackup, OpsOldDisk};
 use eraft_sim_plan::scenario::places::{self, Place};
-use eraft_sim_plan::scene::label::OPERATOR_ACTION;
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::exemptions::Exemption;
-use eraft_sim_pure::invariants::shards::is_deleting;
 use eraft_sim_pure::oracles::ADMIN_DATA_LOST;
+use eraft_sim_pure::oracles::shards::is_deleting;
 use eraft_sim_pure::statement;
+use eraft_sim_pure::timeline::OPERATOR_ACTION;
 
 use super::Admin;
 use super::OPERATOR;

@@ -11,9 +11,9 @@ use eraft_ops::members::{ChangeOptions, Changed, replace};
 use eraft_ops::{Error, Reporter};
 use eraft_sim_cluster::world::{End, Phase};
 use eraft_sim_plan::scenario::places::{self, Place};
-use eraft_sim_plan::scene::label::OPERATOR_ACTION;
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;
+use eraft_sim_pure::timeline::OPERATOR_ACTION;
 use futures_util::future::select;
 use madsim::time::timeout;
 

@@ -14,7 +14,7 @@ use eraft_proto::txn::{self, KeyRecord};
 use eraft_raft::{Entry, Input, Payload, Raft, Role, Timer};
 use eraft_sim_oracles::observer::Loss;
 use eraft_sim_plan::scenario::places::Place;
-use eraft_sim_pure::invariants::shards::DataKey;
+use eraft_sim_pure::oracles::shards::DataKey;
 use eraft_sim_pure::reference::{KEY_RECORDS, STATE};
 use madsim::time::TimeHandle;
 use parking_lot::Mutex;

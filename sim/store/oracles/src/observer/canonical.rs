@@ -9,9 +9,8 @@ use std::hash::{Hash, Hasher};
 use eraft_node::observe::Event;
 use eraft_raft::{Body, Input, Position, Raft, Timer};
 use eraft_sim_plan::scenario::places::Place;
+use eraft_sim_pure::words::trace;
 use xxhash_rust::xxh3::xxh3_64;
-
-use super::spelled;
 
 /// Bytes after which words for readers are cut off: an entry may be of any size.
 const WORDS_BYTES_MAX: usize = 2_000;
@@ -139,11 +138,11 @@ pub(super) fn words(place: Place, event: &Event<'_>, payload: &[u8]) -> String {
     let _ = match event {
         Event::Stepped { input: Some(input), effects, .. } => write!(raw, "; {input:?} -> {effects:?}"),
         Event::Stepped { input: None, effects, .. } => write!(raw, " -> {effects:?}"),
-        Event::Applied { entry, batch, .. } => write!(raw, "; {entry:?} -> {}", spelled::writes(batch)),
+        Event::Applied { entry, batch, .. } => write!(raw, "; {entry:?} -> {}", trace::writes(batch)),
         _ => Ok(()),
     };
     let mut words = Clipped(describe(kind(event), payload), WORDS_BYTES_MAX);
-    let _ = words.write_str(&spelled::commands(place, &raw.0));
+    let _ = words.write_str(&trace::commands(place, &raw.0));
     words.0
 }
 

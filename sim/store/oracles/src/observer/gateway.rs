@@ -3,19 +3,21 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eraft_base::types::Index;
+use eraft_base::types::{Index, NodeId};
 use eraft_machine::kv::{ETag, USER_PREFIX};
 use eraft_machine::view::Batch;
+use eraft_node::observe::Event;
 use eraft_proto::kv;
 use eraft_raft::Entry;
 use eraft_sim_plan::scenario::places::Place;
-use eraft_sim_pure::diagnosis::{Key, Statement, Value, Violation};
+use eraft_sim_pure::diagnosis::{Key, Statement, Value};
 use eraft_sim_pure::exemptions::Exemption;
-use eraft_sim_pure::invariants::shards::DataKey;
-use eraft_sim_pure::oracles::GATEWAY_IDEMPOTENCY;
+use eraft_sim_pure::oracles::shards::DataKey;
+use eraft_sim_pure::oracles::{GATEWAY_IDEMPOTENCY, Violation};
 use eraft_sim_pure::statement;
 
 use super::health::command_in;
+use super::monitor::{Counts, Monitor, Notice, Run, count};
 use super::{Loss, Watcher};
 
 /// The prefix of the idempotency records in a state store.
@@ -35,12 +37,12 @@ pub(super) struct Writes {
     /// The values that the simulator has corrupted on a disk, beneath all checksums.
     corrupted: Vec<(Bytes, Option<ETag>)>,
     /// The number of later entries with such a pair.
-    pub(super) retries: u64,
+    retries: u64,
 }
 
 impl Writes {
     /// Records an entry that a replica at `place` has applied. Returns an error if it violates gateway.idempotency.
-    pub(super) fn applied(&mut self, place: Place, entry: &Entry, batch: &Batch) -> Result<(), Violation> {
+    fn applied(&mut self, place: Place, entry: &Entry, batch: &Batch) -> Result<(), Violation> {
         let seen = self.seen.entry(place).or_default();
         if entry.index <= *seen {
             return Ok(());
@@ -73,7 +75,7 @@ impl Writes {
     }
 
     /// A restored value counts as a new version, and a write whose record is lost may be executed again.
-    pub(super) fn rewind(&mut self, loss: &Loss) {
+    fn rewind(&mut self, loss: &Loss) {
         self.seen.insert(loss.place, loss.kept);
         loss.under(USER_PREFIX).for_each(|(_, key, value)| self.write(key, value.as_deref()));
         // A record that the lost entries have only changed or deleted is back, and still answers retries.
@@ -131,29 +133,42 @@ fn find(versions: &[Option<ETag>], state: Option<ETag>, oldest: usize) -> Result
     })
 }
 
-impl Watcher {
-    /// Starts to record the versions of all keys. Call this before the first write.
-    pub fn track_writes(&self) {
-        self.lock().writes = Some(Writes::default());
+impl Monitor for Writes {
+    fn observe(&mut self, _: &Run<'_>, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
+        let Event::Applied { entry, batch, .. } = event else { return Ok(()) };
+        self.applied(Place::of(node), entry, batch)
     }
 
+    fn notice(&mut self, _: &Run<'_>, notice: Notice<'_>) -> Result<(), Violation> {
+        if let Notice::Lost { loss, .. } = notice {
+            self.rewind(loss);
+        }
+        Ok(())
+    }
+
+    fn counts(&self) -> Counts {
+        count(GATEWAY_IDEMPOTENCY, self.retries)
+    }
+}
+
+impl Watcher {
     /// Returns the number and the state of the latest version of `key`.
     pub fn latest_version(&self, key: &[u8]) -> (usize, Option<ETag>) {
         let state = self.lock();
-        let versions = state.writes.as_ref().expect("writes are tracked").versions(key);
+        let versions = state.monitor::<Writes>().versions(key);
         (versions.len() - 1, versions[versions.len() - 1])
     }
 
     /// Notes that one replica now stores the corrupt `value` for `key`, which only a consistency check can detect.
     pub fn value_is_corrupt(&self, key: &[u8], value: &[u8]) {
-        if let Some(writes) = &mut self.lock().writes {
-            writes.corrupted.push((Bytes::copy_from_slice(key), Some(ETag::of(value))));
-        }
+        self.with(|writes: &mut Writes| {
+            writes.corrupted.push((Bytes::copy_from_slice(key), Some(ETag::of(value))))
+        });
     }
 
     /// Whether [`Self::value_is_corrupt`] has named this `state` of `key`.
     pub fn is_corrupt(&self, key: &Bytes, state: Option<ETag>) -> bool {
-        self.lock().writes.as_ref().is_some_and(|writes| writes.is_corrupt(key, state))
+        self.with(|writes: &mut Writes| writes.is_corrupt(key, state)).unwrap_or(false)
     }
 
     /// Returns the first version of `key` from `oldest` on that has `state`.
@@ -163,7 +178,7 @@ impl Watcher {
 
     /// [`Self::find_version`], with the data of the violation.
     pub fn check_version(&self, key: &[u8], state: Option<ETag>, oldest: usize) -> Result<usize, Statement> {
-        find(self.lock().writes.as_ref().expect("writes are tracked").versions(key), state, oldest)
+        find(self.lock().monitor::<Writes>().versions(key), state, oldest)
     }
 }
 

@@ -4,13 +4,17 @@ use std::collections::BTreeMap;
 
 use eraft_base::types::{Index, NodeId};
 use eraft_machine::view::Batch;
+use eraft_node::observe::Event;
 use eraft_proto::kv::{Command, Mutation, command};
 use eraft_raft::{Entry, Payload, Position};
-use eraft_sim_pure::diagnosis::{Key, Violation};
+use eraft_sim_plan::scenario::places::Place;
+use eraft_sim_pure::diagnosis::Key;
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::oracles::{KV_EXACTLY_ONCE, KV_REPLICAS_EQUAL, Violation};
 use eraft_sim_pure::statement;
 use prost::Message as _;
 
+use super::monitor::{Counts, Monitor, Notice, Run, count};
 use super::wording;
 
 /// State hashes that are kept for comparison. A replica that is further behind is compared at its next entries.
@@ -23,22 +27,16 @@ const EFFECT_PREFIXES: [&[u8]; 2] = [b"k/", b"c/"];
 #[derive(Default)]
 pub(super) struct Replicas {
     hashes: BTreeMap<Index, (u64, NodeId)>,
-    pub(super) judged: u64,
+    judged: u64,
 }
 
 impl Replicas {
-    pub(super) fn rewind(&mut self, kept: Index) {
+    fn rewind(&mut self, kept: Index) {
         self.hashes.split_off(&kept.next());
     }
 
     /// Compares the hash of `node`, whose `action` has brought it to `at`, with that of the first replica there.
-    pub(super) fn compare(
-        &mut self,
-        node: NodeId,
-        action: &str,
-        at: Position,
-        hash: u64,
-    ) -> Result<(), Violation> {
+    fn compare(&mut self, node: NodeId, action: &str, at: Position, hash: u64) -> Result<(), Violation> {
         if at.index == Index(0) {
             return Ok(());
         }
@@ -54,7 +52,7 @@ impl Replicas {
                         actual = format!("{hash:016x}"),
                         expected = format!("{other_hash:016x}")
                     );
-                    return Err(Violation::new("kv.replicas_equal", message));
+                    return Err(Violation::new(KV_REPLICAS_EQUAL, message));
                 }
             }
             None => {
@@ -68,12 +66,43 @@ impl Replicas {
     }
 }
 
+impl Monitor for BTreeMap<Place, Replicas> {
+    fn observe(&mut self, _: &Run<'_>, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
+        let (action, at, hash) = match *event {
+            Event::Applied { entry, replica_hash, .. } => {
+                ("applying", Position { index: entry.index, term: entry.term }, replica_hash)
+            }
+            Event::Opened { applied, replica_hash, .. } => {
+                ("restarting with the state up to", applied, replica_hash)
+            }
+            Event::SnapshotInstalled { applied, replica_hash } => {
+                ("installing a snapshot up to", applied, replica_hash)
+            }
+            _ => return Ok(()),
+        };
+        self.entry(Place::of(node)).or_default().compare(node, action, at, hash)
+    }
+
+    fn notice(&mut self, _: &Run<'_>, notice: Notice<'_>) -> Result<(), Violation> {
+        if let Notice::Lost { loss, .. } = notice {
+            self.entry(loss.place).or_default().rewind(loss.kept);
+        }
+        Ok(())
+    }
+
+    fn counts(&self) -> Counts {
+        count(KV_REPLICAS_EQUAL, self.values().map(|replicas| replicas.judged).sum())
+    }
+}
+
 /// Whether the write was asked for by a client. Controllers also delete old configs automatically.
 fn is_effect(key: &[u8], is_put: bool) -> bool {
     key.starts_with(EFFECT_PREFIXES[0]) || (is_put && key.starts_with(EFFECT_PREFIXES[1]))
 }
 
 /// kv.exactly_once: of all entries that carry one (session, number), at most one writes a user's key.
+///
+/// It checks a standalone group or the controllers. `Shards` checks the groups that serve shards.
 #[derive(Default)]
 pub(super) struct ExactlyOnce {
     executed: BTreeMap<(u64, u64, u64), Index>,
@@ -81,18 +110,18 @@ pub(super) struct ExactlyOnce {
     pub(super) effects: Vec<(Index, Mutation)>,
     /// The last entry that was looked at; all replicas apply the same ones.
     seen: Index,
-    pub(super) judged: u64,
+    judged: u64,
 }
 
 impl ExactlyOnce {
-    pub(super) fn rewind(&mut self, kept: Index) {
+    fn rewind(&mut self, kept: Index) {
         self.seen = kept;
         self.executed.retain(|_, index| !Exemption::LostRecords.applies(*index > kept));
         self.effects.retain(|(index, _)| *index <= kept);
     }
 
     /// Checks an entry that was applied and wrote `batch`.
-    pub(super) fn applied(&mut self, entry: &Entry, batch: &Batch) -> Result<(), Violation> {
+    fn applied(&mut self, entry: &Entry, batch: &Batch) -> Result<(), Violation> {
         if entry.index <= self.seen {
             return Ok(());
         }
@@ -123,7 +152,7 @@ impl ExactlyOnce {
                 for key in batch.writes.iter().filter_map(|(key, _)| key.strip_prefix(EFFECT_PREFIXES[0])) {
                     message = message.about(Key(key));
                 }
-                Err(Violation::of_kind("kv.exactly_once", "a request was applied twice", message))
+                Err(Violation::of_kind(KV_EXACTLY_ONCE, "a request was applied twice", message))
             }
             Some(_) => Ok(()),
             None => {
@@ -131,6 +160,30 @@ impl ExactlyOnce {
                 Ok(())
             }
         }
+    }
+}
+
+impl Monitor for ExactlyOnce {
+    fn observe(&mut self, _: &Run<'_>, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
+        match (event, Place::of(node)) {
+            (Event::Applied { entry, batch, .. }, Place::Alone | Place::Ctrlers) => {
+                self.applied(entry, batch)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn notice(&mut self, _: &Run<'_>, notice: Notice<'_>) -> Result<(), Violation> {
+        if let Notice::Lost { loss, .. } = notice
+            && !matches!(loss.place, Place::Group(_))
+        {
+            self.rewind(loss.kept);
+        }
+        Ok(())
+    }
+
+    fn counts(&self) -> Counts {
+        count(KV_EXACTLY_ONCE, self.judged)
     }
 }
 

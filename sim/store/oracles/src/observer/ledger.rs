@@ -3,9 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eraft_base::types::Index;
+use eraft_base::types::{Index, NodeId};
 use eraft_node::observe::Event;
 use eraft_raft::{Body, Effect, Input, Payload};
+use eraft_sim_pure::oracles::{SCRIPT, Violation};
+
+use super::Watcher;
+use super::monitor::{Counts, Monitor, Run, count};
 
 /// Where a command of the script is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -21,38 +25,14 @@ pub struct Fate {
 pub(super) struct ScriptLedger {
     commands: BTreeMap<Bytes, Fate>,
     /// Requests between nodes: no replies, no pre-votes.
-    pub(super) calls: u64,
+    calls: u64,
     /// Snapshots that nodes installed.
-    pub(super) installed: u64,
+    installed: u64,
     /// The number of script assertions that were checked.
-    pub(super) judged: u64,
+    judged: u64,
 }
 
 impl ScriptLedger {
-    /// Begins to follow `command`.
-    pub(super) fn expect(&mut self, command: Bytes) {
-        self.commands.entry(command).or_default();
-    }
-
-    pub(super) fn fate(&self, command: &Bytes) -> Fate {
-        self.commands.get(command).copied().unwrap_or_default()
-    }
-
-    pub(super) fn observe(&mut self, event: &Event<'_>) {
-        match event {
-            Event::Stepped { input: Some(input), effects, .. } => self.stepped(input, effects),
-            Event::Applied { entry, .. } => {
-                if let Payload::Command(command) = &entry.payload
-                    && let Some(fate) = self.commands.get_mut(command)
-                {
-                    fate.applied.get_or_insert(entry.index);
-                }
-            }
-            Event::SnapshotInstalled { .. } => self.installed += 1,
-            _ => {}
-        }
-    }
-
     fn stepped(&mut self, input: &Input, effects: &[Effect]) {
         for effect in effects {
             match effect {
@@ -74,5 +54,53 @@ impl ScriptLedger {
                 _ => {}
             }
         }
+    }
+}
+
+impl Monitor for ScriptLedger {
+    fn observe(&mut self, _: &Run<'_>, _: NodeId, event: &Event<'_>) -> Result<(), Violation> {
+        match event {
+            Event::Stepped { input: Some(input), effects, .. } => self.stepped(input, effects),
+            Event::Applied { entry, .. } => {
+                if let Payload::Command(command) = &entry.payload
+                    && let Some(fate) = self.commands.get_mut(command)
+                {
+                    fate.applied.get_or_insert(entry.index);
+                }
+            }
+            Event::SnapshotInstalled { .. } => self.installed += 1,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn counts(&self) -> Counts {
+        count(SCRIPT, self.judged)
+    }
+}
+
+impl Watcher {
+    /// Begins to follow a command of the script.
+    pub fn expect(&self, command: Bytes) {
+        self.with(|ledger: &mut ScriptLedger| {
+            ledger.commands.entry(command).or_default();
+        });
+    }
+
+    /// Where a command of the script is.
+    pub fn fate(&self, command: &Bytes) -> Fate {
+        self.with(|ledger: &mut ScriptLedger| ledger.commands.get(command).copied())
+            .flatten()
+            .unwrap_or_default()
+    }
+
+    /// Requests between nodes and snapshots installed so far.
+    pub fn counts(&self) -> (u64, u64) {
+        self.with(|ledger: &mut ScriptLedger| (ledger.calls, ledger.installed)).unwrap_or_default()
+    }
+
+    /// Counts a checked script assertion.
+    pub fn claim(&self) {
+        self.with(|ledger: &mut ScriptLedger| ledger.judged += 1);
     }
 }

@@ -6,17 +6,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft_base::types::{ConfigNum, GroupId, Index, Position, ShardId, Term};
+use eraft_base::types::{GroupId, Index, NodeId, Position, ShardId, Term};
 use eraft_machine::kv::USER_PREFIX;
 use eraft_machine::view::Batch;
+use eraft_node::observe::Event;
 use eraft_proto::shardkv::{Command, command::Operation};
-use eraft_raft::{Entry, Payload};
+use eraft_raft::Payload;
 use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::exemptions::Exemption;
-use eraft_sim_pure::invariants::shards::DataKey;
+use eraft_sim_pure::oracles::Violation;
+use eraft_sim_pure::oracles::shards::DataKey;
 use prost::Message as _;
 
-use super::group::Group;
+use super::monitor::{Monitor, Notice, Run};
+use super::transactions;
 use super::{State, Watcher};
 
 /// The effects of lost log entries.
@@ -72,19 +75,14 @@ struct Applied {
     is_migration: bool,
 }
 
-/// The applied entries of each group.
+/// The applied entries of each group. Only a run that may lose entries keeps them.
 #[derive(Default)]
 pub(super) struct Logs(BTreeMap<Place, BTreeMap<Index, Applied>>);
 
-impl Logs {
-    pub(super) fn record(
-        &mut self,
-        at: Duration,
-        place: Place,
-        entry: &Entry,
-        batch: &Batch,
-        replica_hash: u64,
-    ) {
+impl Monitor for Logs {
+    fn observe(&mut self, run: &Run<'_>, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
+        let Event::Applied { entry, batch, replica_hash } = *event else { return Ok(()) };
+        let place = Place::of(node);
         self.0.entry(place).or_default().entry(entry.index).or_insert_with(|| {
             let operation = match (place, &entry.payload) {
                 (Place::Group(_), Payload::Command(bytes)) => {
@@ -96,10 +94,13 @@ impl Logs {
                 operation,
                 None | Some(Operation::Client(_) | Operation::Adopt(_) | Operation::VersionFloor(_))
             );
-            Applied { term: entry.term, at, batch: batch.clone(), replica_hash, is_migration }
+            Applied { term: entry.term, at: run.now, batch: batch.clone(), replica_hash, is_migration }
         });
+        Ok(())
     }
+}
 
+impl Logs {
     /// Removes the entries after `kept`. Returns the writes that undo them, and the hash of the resulting state.
     fn truncate(&mut self, place: Place, kept: Index) -> (Batch, u64) {
         Exemption::LostEntries.apply();
@@ -118,15 +119,6 @@ impl Logs {
 }
 
 impl State {
-    /// Notes the records of handovers in a `batch` of the controllers.
-    pub(super) fn note_ended_handovers(&mut self, batch: &Batch) {
-        let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_be_bytes);
-        let record = |(key, value): &(Vec<u8>, Option<Vec<u8>>)| {
-            Some((number(key.strip_prefix(b"h/")?)?, number(value.as_deref()?)?))
-        };
-        self.ended_handovers.extend(batch.writes.iter().filter_map(record));
-    }
-
     /// Takes the group at `place` back to the entry `kept`. The shards that are not lost have their data in another group.
     fn rewind(
         &mut self,
@@ -135,7 +127,7 @@ impl State {
         (since, at): (Duration, Duration),
         is_lost: impl Fn(ShardId) -> bool,
     ) -> Loss {
-        let (undo, replica_hash) = self.logs.get_or_insert_default().truncate(place, kept);
+        let (undo, replica_hash) = self.monitor_mut::<Logs>().truncate(place, kept);
         let restored = undo.writes.iter().filter_map(|(key, value)| {
             let (shard, key) = match place {
                 Place::Group(_) => {
@@ -147,46 +139,28 @@ impl State {
         });
         let mut loss = Loss { restored: restored.collect(), ..Loss::new(place, kept, since, at) };
         loss.keys = loss.under(USER_PREFIX).map(|(_, key, _)| key).collect();
-        if let Some(group) = self.groups.get_mut(&place) {
-            group.replicas.rewind(kept);
-            group.exactly_once.rewind(kept);
+        if let Some(applied) = self.monitors.get_mut::<transactions::Applied>() {
+            applied.rewind(&mut loss);
         }
-        if let Place::Group(group) = place {
-            self.shards.rewind(group, kept, &undo);
-        }
-        self.reference.iter_mut().for_each(|reference| reference.rewind(&loss, &undo, replica_hash));
-        self.transactions.iter_mut().for_each(|applied| applied.rewind(&mut loss));
-        self.writes.iter_mut().for_each(|writes| writes.rewind(&loss));
-        self.health.iter_mut().for_each(|health| health.rewind(&loss));
-        self.end_boundaries();
+        self.notify(at, Notice::Lost { loss: &loss, undo: &undo, replica_hash });
         self.losses.push(loss.clone());
         loss
     }
 }
 
 impl Watcher {
-    /// Whether the controllers have recorded that the tenure of `shard` which began with the config `epoch` was handed over.
-    pub fn has_handover_ended(&self, shard: u64, epoch: u64) -> bool {
-        self.lock().ended_handovers.get(&shard).is_some_and(|ended| epoch < *ended)
-    }
-
-    /// The latest step of a migration that the group at `place` has applied. Needs [`Self::track_logs`].
+    /// The latest step of a migration that the group at `place` has applied.
     pub fn last_migration_step(&self, place: Place) -> Option<Index> {
         let state = self.lock();
-        let mut entries = state.logs.as_ref()?.0.get(&place)?.iter().rev();
+        let mut entries = state.monitors.get::<Logs>()?.0.get(&place)?.iter().rev();
         entries.find(|(_, entry)| entry.is_migration).map(|(index, _)| *index)
-    }
-
-    /// Starts to keep the applied entries, so that they can be lost. Call this before the nodes start.
-    pub fn track_logs(&self) {
-        self.lock().logs = Some(Logs::default());
     }
 
     /// Notes that the group at `place` has lost its entries after `kept`. Returns `None`, and changes nothing, if `kept` is
     /// not an applied entry, none follows it, or one that follows is a step of a migration.
     pub fn entries_are_lost(&self, place: Place, kept: Position) -> Option<Loss> {
         let state = &mut *self.lock();
-        let log = state.logs.as_ref()?.0.get(&place)?;
+        let log = state.monitors.get::<Logs>()?.0.get(&place)?;
         let since = log.get(&kept.index.next())?.at;
         let is_possible = log.get(&kept.index)?.term == kept.term
             && log.range(kept.index.next()..).all(|(_, entry)| !entry.is_migration);
@@ -201,18 +175,16 @@ impl Watcher {
     /// Notes that `group` starts again without its `shards`. The Raft invariants check it as a new group.
     pub fn shards_are_lost(&self, group: GroupId, shards: &BTreeSet<ShardId>) -> Loss {
         let (state, now) = (&mut *self.lock(), self.time.elapsed());
-        state.shards.lose(group, state.configs.latest().map_or(ConfigNum(0), |config| config.num));
+        state.notify(now, Notice::ConfigsReplayed(group, state.latest_config()));
         let loss = state.rewind(Place::Group(group), Index(0), (now, now), |shard| shards.contains(&shard));
-        let checks: Vec<&str> = state.checks.iter().map(String::as_str).collect();
-        state.groups.insert(Place::Group(group), Group::new(&checks));
+        state.notify(now, Notice::GroupIsNew(group));
         loss
     }
 
     /// Notes that `group`, which holds no shards, gets `--data-lost`, and so passes the configs up to the latest one without their data.
     pub fn configs_are_replayed(&self, group: GroupId) {
         let state = &mut *self.lock();
-        state.shards.lose(group, state.configs.latest().map_or(ConfigNum(0), |config| config.num));
-        state.end_boundaries();
+        state.notify(self.time.elapsed(), Notice::ConfigsReplayed(group, state.latest_config()));
     }
 
     /// Returns the losses so far.

@@ -11,9 +11,11 @@ use eraft_base::types::{NodeId, Term};
 use eraft_node::observe::Event;
 use eraft_raft::Role;
 use eraft_sim_plan::scenario::places::Place;
+use eraft_sim_pure::oracles::Violation;
 use eraft_sim_pure::outcome::{Ending, MeasuredOperation, Measurements, Traffic};
 
 use super::failovers::Failovers;
+use super::monitor::{Monitor, Notice, Run};
 use super::{NodeView, Watcher};
 
 /// The start of an operation, and whether it is a get.
@@ -84,7 +86,7 @@ impl Meter {
         self.period(now).zip(since).map_or(Duration::ZERO, |(start, since)| now - since.max(start))
     }
 
-    pub(super) fn observe(&mut self, now: Duration, node: NodeId, event: &Event<'_>) {
+    fn stepped(&mut self, now: Duration, node: NodeId, event: &Event<'_>) {
         let Event::Stepped { input, raft, .. } = event else { return };
         let is_measured = u64::from(self.period(now).is_some());
         if let Some(failovers) = self.failovers.get_mut(&Place::of(node)).filter(|_| !self.is_over) {
@@ -106,7 +108,7 @@ impl Meter {
     }
 
     /// Notes the nodes' roles after a change.
-    pub(super) fn see(&mut self, now: Duration, views: &BTreeMap<NodeId, NodeView>) {
+    fn see(&mut self, now: Duration, views: &BTreeMap<NodeId, NodeView>) {
         self.period(now);
         self.failovers.values_mut().for_each(|failovers| failovers.see(now, views));
         let is_led =
@@ -208,6 +210,21 @@ impl Meter {
     }
 }
 
+impl Monitor for Meter {
+    fn observe(&mut self, run: &Run<'_>, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
+        self.stepped(run.now, node, event);
+        self.see(run.now, run.views);
+        Ok(())
+    }
+
+    fn notice(&mut self, run: &Run<'_>, notice: Notice<'_>) -> Result<(), Violation> {
+        if let Notice::Down(_) = notice {
+            self.see(run.now, run.views);
+        }
+        Ok(())
+    }
+}
+
 impl Watcher {
     /// Measures the run within `window`. `probe` returns the counts since its start, and must not call the watcher.
     pub fn measure(
@@ -217,13 +234,12 @@ impl Watcher {
         probe: impl Fn() -> Traffic + Send + 'static,
     ) {
         let state = &mut *self.lock();
-        state.meter =
-            Some(Meter::new(state.groups.keys().copied().collect(), window, has_clients, Box::new(probe)));
+        state.monitors.prepend(Meter::new(state.places.clone(), window, has_clients, Box::new(probe)));
     }
 
     /// Also measures failovers. Call this after [`Self::measure`], with the longest election timeout and the heartbeat interval.
     pub fn measure_failovers(&self, election_timeout: Duration, heartbeat: Duration) {
-        if let Some(meter) = &mut self.lock().meter {
+        if let Some(meter) = self.lock().monitors.get_mut::<Meter>() {
             meter.failovers = meter
                 .terms
                 .keys()
@@ -235,7 +251,7 @@ impl Watcher {
     /// Notes that a fault starts now.
     pub fn measure_fault(&self) {
         let now = self.time.elapsed();
-        if let Some(meter) = &mut self.lock().meter {
+        if let Some(meter) = self.lock().monitors.get_mut::<Meter>() {
             meter.period(now);
             meter.failovers.values_mut().for_each(|failovers| failovers.fault_started(now));
         }
@@ -265,12 +281,12 @@ impl Watcher {
         impl Drop for Pending<'_> {
             fn drop(&mut self) {
                 let now = self.0.time.elapsed();
-                self.0.lock().meter.iter_mut().for_each(|meter| meter.operation_ended(self.1, now, self.2));
+                self.0.with(|meter: &mut Meter| meter.operation_ended(self.1, now, self.2));
             }
         }
         let mut pending = Pending(self, (started, is_read), Ending::Abandoned);
         let now = self.time.elapsed();
-        self.lock().meter.iter_mut().for_each(|meter| meter.operation_started(client, pending.1, now));
+        self.with(|meter: &mut Meter| meter.operation_started(client, pending.1, now));
         let result = operation.await;
         pending.2 = if is_acknowledged(&result) { Ending::Acknowledged } else { Ending::Failed };
         result
@@ -278,13 +294,13 @@ impl Watcher {
 
     /// Ends the measured period.
     pub fn end_measurements(&self) {
-        self.lock().meter.iter_mut().for_each(|meter| meter.end(self.time.elapsed()));
+        self.with(|meter: &mut Meter| meter.end(self.time.elapsed()));
     }
 
     /// Returns `None` unless the run has had a measured period, and has reached its end.
     pub fn measurements(&self) -> Option<Measurements> {
         let state = self.lock();
-        let meter = state.meter.as_ref()?;
+        let meter = state.monitors.get::<Meter>()?;
         (!meter.found.duration.is_zero()).then(|| meter.found.clone())
     }
 }

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use eraft_base::types::{GroupId, NodeId};
 use eraft_sim_plan::scenario::places::{self, Place};
 use eraft_sim_plan::scene::Scene;
-use eraft_sim_pure::diagnosis::{Diagnosis, Mention, Violation};
+use eraft_sim_pure::diagnosis::{Diagnosis, Mention};
+use eraft_sim_pure::oracles::Violation;
 
 use super::NodeView;
 

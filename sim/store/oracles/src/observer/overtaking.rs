@@ -9,8 +9,8 @@ use eraft_machine::kv::USER_PREFIX;
 use eraft_machine::view::Batch;
 use eraft_node::observe::Event;
 use eraft_raft::{Effect, Input, Payload};
-use eraft_sim_pure::invariants::shards::DataKey;
 use eraft_sim_pure::oracles::overtaking_key;
+use eraft_sim_pure::oracles::shards::DataKey;
 use eraft_sim_pure::reference::{LEASES, PENDING};
 use tokio::sync::oneshot;
 

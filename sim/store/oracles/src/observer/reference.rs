@@ -18,15 +18,15 @@ use eraft_proto::kv::{Command, command};
 use eraft_proto::shardkv;
 use eraft_raft::{Entry, Payload};
 use eraft_sim_plan::scenario::places::Place;
-use eraft_sim_plan::scene::command::words;
-use eraft_sim_pure::diagnosis::{Key, Statement, Value, Violation};
+use eraft_sim_pure::diagnosis::{Key, Statement, Value};
 use eraft_sim_pure::exemptions::Exemption;
-use eraft_sim_pure::invariants::shards::{DataKey, is_here, is_leaving, serving};
-use eraft_sim_pure::oracles::KV_MODEL;
+use eraft_sim_pure::oracles::shards::{DataKey, is_here, is_leaving, serving};
+use eraft_sim_pure::oracles::{KV_MODEL, Violation};
 use eraft_sim_pure::reference::{
     Changes, Pairs, Reply, STATE, Step, client_key, compare, is_versioning, table_in,
 };
 use eraft_sim_pure::statement;
+use eraft_sim_pure::words::command::words;
 use prost::Message as _;
 
 use super::transactions::{QUEUES, WAITERS, decoded};

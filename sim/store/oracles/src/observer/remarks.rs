@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use eraft_sim_plan::scene::Scene;
-use eraft_sim_plan::scene::label::{INJECTED_FAULT, REMARK};
+use eraft_sim_pure::timeline::{INJECTED_FAULT, REMARK};
 
 use super::{Watcher, logs};
 

@@ -5,7 +5,7 @@ pub use eraft_sim_pure::timeline::events::event;
 
 use eraft_sim_plan::scenario::{ActionKind, places};
 use eraft_sim_plan::scene::Scene;
-use eraft_sim_plan::scene::label::OPERATOR_ACTION;
+use eraft_sim_pure::timeline::OPERATOR_ACTION;
 
 fn is_operator(name: &str) -> bool {
     name.starts_with('o') && places::client_of(name).is_some()

@@ -10,7 +10,8 @@ use eraft_client::history::{Operation as Call, OperationResult};
 use eraft_node::replica::members::Change;
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::{done, reply};
-use eraft_sim_pure::diagnosis::{Client, Key, Statement, Value, Violation};
+use eraft_sim_pure::diagnosis::{Client, Key, Statement, Value};
+use eraft_sim_pure::oracles::Violation;
 use eraft_sim_pure::reference::words;
 use eraft_sim_pure::statement;
 

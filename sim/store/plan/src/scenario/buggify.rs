@@ -8,9 +8,10 @@ use eraft_env::buggify::Point;
 use eraft_env::random::Draws;
 
 use super::Cluster;
+use super::error::Invalid;
+use super::file::BuggifyTable;
 use super::hint::nearest_or_all;
 use super::parameters::Parameter;
-use super::reader::{ScenarioError, Section};
 use super::setting::Setting;
 
 /// Points in the code of sharded stores.
@@ -30,8 +31,6 @@ pub fn catalogue() -> impl Iterator<Item = (&'static str, &'static str)> {
     let points = Point::ALL.iter().map(|point| (point.id(), point.about()));
     points.chain(Limit::ALL.iter().map(|limit| (limit.id(), limit.about())))
 }
-
-pub(super) const KEYS: &[&str] = &["points", "share", "chance"];
 
 pub(super) const SHARE: Parameter<f64> = Parameter {
     key: "share",
@@ -62,13 +61,9 @@ pub struct Buggify {
 }
 
 impl Buggify {
-    pub(super) fn read(root: &Section<'_>, cluster: &Cluster) -> Result<Option<Self>, ScenarioError> {
-        if !root.has("buggify") {
-            return Ok(None);
-        }
-        let section = root.section("buggify", KEYS)?;
+    pub(super) fn new(table: BuggifyTable, cluster: &Cluster) -> Result<Self, Invalid> {
         let names = || catalogue().map(|(id, _)| id);
-        let patterns = section.texts("points")?.unwrap_or_else(|| vec!["*"]);
+        let patterns = table.points.map_or_else(|| vec!["*".to_owned()], |points| points.0);
         let matches = |pattern: &str, name: &str| match pattern.strip_suffix('*') {
             Some(prefix) => {
                 let is_explicit = |part: &&str| name.starts_with(part) == prefix.starts_with(part);
@@ -79,18 +74,21 @@ impl Buggify {
         for pattern in &patterns {
             if !names().any(|name| matches(pattern, name)) {
                 let hint = nearest_or_all(pattern, &names().collect::<Vec<_>>());
-                return Err(section.error("points", format!("unknown point `{pattern}`{hint}")));
+                return Err(Invalid::at(&["buggify", "points"], format!("unknown point `{pattern}`{hint}")));
             }
         }
         // This code is only reached in groups that serve shards.
         let is_there =
             |name: &str| cluster.groups > 0 || !OF_SHARDS.iter().any(|part| name.starts_with(part));
         let named = |name: &&str| is_there(name) && patterns.iter().any(|pattern| matches(pattern, name));
-        Ok(Some(Self {
+        let checked = |parameter: Parameter<f64>, written| {
+            parameter.or_default(written).map_err(|it| it.within("buggify"))
+        };
+        Ok(Self {
             points: names().filter(named).collect(),
-            share: SHARE.read(&section)?,
-            chance: chance().read(&section)?,
-        }))
+            share: checked(SHARE, table.share)?,
+            chance: checked(chance(), table.chance)?,
+        })
     }
 
     /// The points of one run, with their probabilities, and its lowered limits, with their values.

@@ -1,8 +1,11 @@
 //! Selects the oracles of a scenario.
 
-use eraft_sim_pure::oracles::{Applies, ORACLES, Oracle};
+use eraft_sim_pure::oracles::{self, Applies, ORACLES, Oracle};
 
-use super::{ActionKind, Cluster};
+use super::error::Invalid;
+use super::file::ChecksTable;
+use super::hint::nearest_or_all;
+use super::{ActionKind, Cluster, Model};
 
 /// The oracles that check a scenario by default. Those that its `actions` bring come last.
 pub(super) fn usual(cluster: &Cluster, has_steps: bool, actions: &[ActionKind]) -> Vec<&'static str> {
@@ -19,6 +22,34 @@ pub(super) fn usual(cluster: &Cluster, has_steps: bool, actions: &[ActionKind]) 
     ORACLES.iter().filter(applies).chain(ORACLES.iter().filter(is_brought)).map(|oracle| oracle.id).collect()
 }
 
+/// Applies `[checks]` to the `usual` oracles, and leaves out those whose assumptions `model` breaks.
+pub(super) fn select(table: ChecksTable, usual: Vec<&str>, model: &Model) -> Result<Vec<String>, Invalid> {
+    let ChecksTable { oracles: only, also, skip } = table;
+    let known: Vec<&str> = oracles::ids().collect();
+    for (key, names) in [("oracles", only.as_ref()), ("also", Some(&also)), ("skip", Some(&skip))] {
+        for name in names.into_iter().flat_map(|names| &names.0) {
+            let message = if !known.contains(&name.as_str()) {
+                format!("unknown oracle `{name}`{}", nearest_or_all(name, &known))
+            } else if key != "skip" && !model.permits(name) {
+                format!(
+                    "`{name}` does not hold with this [protocol], [node], arrivals_per_second or election_timeout_max_ms; remove the oracle or the setting"
+                )
+            } else {
+                continue;
+            };
+            return Err(Invalid::at(&["checks", key], message));
+        }
+    }
+    let mut wanted = only.map_or_else(|| usual.into_iter().map(str::to_owned).collect(), |names| names.0);
+    for name in also.0 {
+        if !wanted.contains(&name) {
+            wanted.push(name);
+        }
+    }
+    wanted.retain(|name| !skip.0.contains(name) && model.permits(name));
+    Ok(wanted)
+}
+
 #[cfg(test)]
 mod tests {
     use eraft_sim_pure::oracles::*;
@@ -29,17 +60,17 @@ mod tests {
     const SHOWN_BY_TESTS: &[(&str, &str, &str)] = &[
         (
             "raft.leader_append_only",
-            include_str!("../../../pure/src/invariants/tests.rs"),
+            include_str!("../../../pure/src/oracles/tests.rs"),
             "a_leader_that_truncates",
         ),
         (
             "raft.snapshot",
-            include_str!("../../../pure/src/invariants/tests.rs"),
+            include_str!("../../../pure/src/oracles/tests.rs"),
             "a_snapshot_of_what_is_not_committed",
         ),
         (
             "ctrler.linearizable",
-            include_str!("../../../pure/src/invariants/configs_tests.rs"),
+            include_str!("../../../pure/src/oracles/configs_tests.rs"),
             "operators_are_told_what_fits",
         ),
         (
@@ -209,16 +240,6 @@ mod tests {
             "a_thread_is_refused_and_located",
         ),
     ];
-
-    /// A simulated cluster is checked only by the oracles in `ORACLES`.
-    #[test]
-    fn every_invariant_is_an_oracle() {
-        use eraft_sim_pure::invariants::{Suite, configs, shards};
-        let (configs, shards) = (configs::Configs::default().judged(), shards::Shards::default().judged());
-        for (id, _) in Suite::default().judged().chain(configs).chain(shards) {
-            assert!(ids().any(|known| known == id), "{id} is missing in oracles/catalogue.rs");
-        }
-    }
 
     #[test]
     fn actions_bring_exactly_the_oracles_that_apply_with_them() {

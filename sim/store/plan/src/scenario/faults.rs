@@ -3,10 +3,12 @@
 use eraft_base::types::NodeId;
 use eraft_testbed_core::plural::count;
 
+use super::error::Invalid;
 use super::fault::{ActionKind, Hits, Profile, Trigger};
+use super::file::{KindTable, RandomTable, TimedTable};
 use super::hint::nearest_or_all;
-use super::parameters::{AT_MS, DURATION_MS, FaultParameter, MEAN_INTERVAL_MS, read_words};
-use super::reader::{ScenarioError, Section};
+use super::parameters::{AT_MS, DURATION_MS, MEAN_INTERVAL_MS, meanings};
+use super::reader::{Others, Section};
 use super::setting::Setting;
 use super::target::Target;
 use super::{Cluster, PhasesSettings};
@@ -64,41 +66,38 @@ impl Known<'_> {
     }
 }
 
-pub(super) const TIMED_KEYS: &[&str] = &["at_ms", "after", "within_ms", "action", "target"];
-
 /// Reads `[[faults]]`.
 pub(super) fn read_timed(
     root: &Section<'_>,
     known: &Known<'_>,
     phases: &PhasesSettings,
-) -> Result<Vec<TimedFault>, ScenarioError> {
-    let keys = [TIMED_KEYS, &ActionKind::all_parameters()].concat();
-    root.sections("faults", &keys)?.iter().map(|section| read_one_timed(section, known, phases)).collect()
+) -> Result<Vec<TimedFault>, Invalid> {
+    root.tables("faults")?.iter().map(|section| read_one_timed(section, known, phases)).collect()
 }
 
 fn read_one_timed(
     section: &Section<'_>,
     known: &Known<'_>,
     phases: &PhasesSettings,
-) -> Result<TimedFault, ScenarioError> {
-    let kinds = ActionKind::ALL.map(|kind| (kind.id(), kind));
-    let Some(kind) = section.word("action", &kinds)? else {
+) -> Result<TimedFault, Invalid> {
+    let TimedTable { action, at_ms, after, within_ms, target } =
+        section.read(Others::Keys(&ActionKind::all_parameters()))?;
+    let Some(action) = action else {
         return Err(
             section.error("action", "missing: expected a fault id; `cargo sim list` shows all faults")
         );
     };
-    let at_ms = AT_MS.values(section)?;
-    let after = section.word("after", &Trigger::WORDS)?;
+    let kind = section.meaning("action", &action, &ActionKind::ALL.map(|kind| (kind.id(), kind)))?;
     if at_ms.is_none() && after.is_none() {
         return Err(section.error("at_ms", "missing: a fault needs a time (`at_ms`) or a trigger (`after`)"));
     }
-    let at_ms = at_ms.unwrap_or(AT_MS.default);
+    let at_ms = AT_MS.or_default(at_ms).map_err(|invalid| section.place(invalid))?;
     if at_ms.high() >= phases.safety_ms.low() {
         let (at, end) = (at_ms.high(), phases.safety_ms.low());
         let message = format!("{at} ms is too late: the fault phase ends at {end} ms (`phases.safety_ms`)");
         return Err(section.error("at_ms", message));
     }
-    let mut profile = Profile::read(section, kind, false)?;
+    let mut profile = Profile::read(section, kind, &target.0, within_ms, false)?;
     profile.after = vec![after];
     check_after(section, &profile, known.cluster)?;
     if profile.duration_ms.is_none() && kind.has_duration() && !kind.may_last() {
@@ -109,11 +108,7 @@ fn read_one_timed(
 }
 
 /// Returns the target of an entry of `[[faults]]`, where a list such as `["n1", "n3"]` is a single target.
-fn timed_target(
-    section: &Section<'_>,
-    profile: &Profile,
-    known: &Known<'_>,
-) -> Result<Target, ScenarioError> {
+fn timed_target(section: &Section<'_>, profile: &Profile, known: &Known<'_>) -> Result<Target, Invalid> {
     let kind = profile.kind;
     let target = match profile.targets.as_slice() {
         [] => profile.default_target().ok_or_else(|| {
@@ -146,7 +141,7 @@ fn timed_target(
 
 /// Rejects a target that does not exist. Nodes and groups must exist in every run. Clients must exist in at least one
 /// run, or in every run if the scenario has no random faults.
-fn check_target(section: &Section<'_>, target: &Target, known: &Known<'_>) -> Result<(), ScenarioError> {
+fn check_target(section: &Section<'_>, target: &Target, known: &Known<'_>) -> Result<(), Invalid> {
     let groups = places::of(known.cluster);
     let in_cluster = || format!("in {}", places::described(known.cluster));
     let missing = match target {
@@ -176,7 +171,7 @@ fn check_target(section: &Section<'_>, target: &Target, known: &Known<'_>) -> Re
 }
 
 /// Rejects `within_ms` without a trigger, and triggers that cannot happen in the cluster.
-fn check_after(section: &Section<'_>, profile: &Profile, cluster: &Cluster) -> Result<(), ScenarioError> {
+fn check_after(section: &Section<'_>, profile: &Profile, cluster: &Cluster) -> Result<(), Invalid> {
     if section.has("within_ms") && profile.after.iter().all(Option::is_none) {
         return Err(section.error("within_ms", "is the delay after a trigger, so it requires `after`"));
     }
@@ -189,23 +184,15 @@ fn check_after(section: &Section<'_>, profile: &Profile, cluster: &Cluster) -> R
     }
 }
 
-pub(super) const RANDOM_KEYS: &[&str] = &["kinds", "subset", "mean_interval_ms", "duration_ms"];
-pub(super) const KIND_KEYS: &[&str] = &["mean_interval_ms", "target", "after", "within_ms"];
-
 /// Reads `[random_faults]`.
-pub(super) fn read_random(
-    root: &Section<'_>,
-    known: &Known<'_>,
-) -> Result<Option<RandomFaults>, ScenarioError> {
-    if !root.has("random_faults") {
-        return Ok(None);
-    }
-    let ids = ActionKind::ALL.map(ActionKind::id);
-    let section = root.section("random_faults", &[RANDOM_KEYS, &ids].concat())?;
-    let patterns = section.texts("kinds")?.unwrap_or(vec!["*"]);
-    let kinds = matching_kinds(&section, &patterns, known)?;
-    let interval = MEAN_INTERVAL_MS.read(&section)?;
-    let duration = DURATION_MS.read(&section)?;
+pub(super) fn read_random(root: &Section<'_>, known: &Known<'_>) -> Result<Option<RandomFaults>, Invalid> {
+    let Some(section) = root.open("random_faults") else { return Ok(None) };
+    let table: RandomTable = section.read(Others::Keys(&ActionKind::ALL.map(ActionKind::id)))?;
+    let kinds =
+        matching_kinds(&section, &table.kinds.map_or_else(|| vec!["*".to_owned()], |kinds| kinds.0), known)?;
+    let interval =
+        MEAN_INTERVAL_MS.or_default(table.mean_interval_ms).map_err(|invalid| section.place(invalid))?;
+    let duration = DURATION_MS.or_default(table.duration_ms).map_err(|invalid| section.place(invalid))?;
     for kind in ActionKind::ALL {
         if section.has(kind.id()) && !kinds.contains(&kind) {
             return Err(section.error(kind.id(), "is not among `kinds`"));
@@ -213,7 +200,7 @@ pub(super) fn read_random(
     }
     let read = |kind: ActionKind| read_one_random(&section, kind, &interval, &duration, known);
     let kinds = kinds.into_iter().map(read).collect::<Result<_, _>>()?;
-    Ok(Some(RandomFaults { subset: section.flag("subset")?.unwrap_or(false), kinds }))
+    Ok(Some(RandomFaults { subset: table.subset, kinds }))
 }
 
 fn read_one_random(
@@ -222,9 +209,10 @@ fn read_one_random(
     interval: &Setting<u64>,
     duration: &Setting<u64>,
     known: &Known<'_>,
-) -> Result<RandomFault, ScenarioError> {
-    let section = random.section(kind.id(), &[KIND_KEYS, &ActionKind::all_parameters()].concat())?;
-    let mut profile = Profile::read(&section, kind, true)?;
+) -> Result<RandomFault, Invalid> {
+    let section = random.table(kind.id());
+    let table: KindTable = section.read(Others::Keys(&ActionKind::all_parameters()))?;
+    let mut profile = Profile::read(&section, kind, &table.target.0, table.within_ms, true)?;
     if kind.has_duration() {
         profile.duration_ms.get_or_insert_with(|| duration.clone());
     }
@@ -235,22 +223,20 @@ fn read_one_random(
     let with_time: Vec<(&str, Option<Trigger>)> = std::iter::once(("time", None))
         .chain(Trigger::WORDS.map(|(word, trigger)| (word, Some(trigger))))
         .collect();
-    if let Some(after) = read_words(&section, "after", &with_time)? {
-        profile.after = after;
+    if let Some(after) = table.after {
+        profile.after = meanings(&section, "after", &after.0, &with_time)?;
     }
     check_after(&section, &profile, known.cluster)?;
-    Ok(RandomFault {
-        mean_interval_ms: MEAN_INTERVAL_MS.values(&section)?.unwrap_or_else(|| interval.clone()),
-        profile,
-    })
+    let interval = MEAN_INTERVAL_MS.or_default(table.mean_interval_ms.or_else(|| Some(interval.clone())));
+    Ok(RandomFault { mean_interval_ms: interval.map_err(|invalid| section.place(invalid))?, profile })
 }
 
 /// Returns the kinds that match `patterns`, such as `net.*`, and are possible in the cluster.
 fn matching_kinds(
     section: &Section<'_>,
-    patterns: &[&str],
+    patterns: &[String],
     known: &Known<'_>,
-) -> Result<Vec<ActionKind>, ScenarioError> {
+) -> Result<Vec<ActionKind>, Invalid> {
     for pattern in patterns {
         if !ActionKind::ALL.iter().any(|kind| matches(pattern, *kind)) {
             let hint = nearest_or_all(pattern, &ActionKind::ALL.map(ActionKind::id));

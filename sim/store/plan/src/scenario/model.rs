@@ -2,7 +2,6 @@
 //! settings of single nodes, an arrival rate, and fractions of a millisecond.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use eraft_base::mutants::Extension;
@@ -10,22 +9,14 @@ use eraft_base::types::NodeId;
 use eraft_env::link::Party;
 use eraft_sim_pure::oracles::{Assumption, Oracle};
 
+use super::error::{Invalid, ScenarioError};
+use super::file::{File, NetworkSettings};
 use super::hint::nearest_or_all;
 use super::nodes::{self, NodeSettings};
-use super::reader::{Document, ScenarioError, Section};
-use super::{Cluster, places};
+use super::reader::{self, Others};
+use super::values::Latency;
+use super::{Cluster, Setting, places};
 use crate::schedule::DEATH_NOTICE_MS_MAX;
-
-/// The keys of `[protocol]`.
-pub(super) const PROTOCOL_KEYS: &[&str] =
-    &["pre_vote", "check_quorum", "leader_stickiness", "live_migration", "knob"];
-/// The keys that this module reads in `[cluster]`, `[workload]`, `[network]` and `[phases]`.
-pub(super) const CLUSTER_KEYS: &[&str] = &["election_timeout_max_ms"];
-pub(super) const WORKLOAD_KEYS: &[&str] = &["arrivals_per_second"];
-pub(super) const NETWORK_KEYS: &[&str] = &["regions", "links", "reset_ms"];
-pub(super) const PHASES_KEYS: &[&str] = &["measure_from_ms"];
-
-pub(super) const LATENCY_MS: RangeInclusive<f64> = 0.0..=10_000.0;
 
 /// The `latency_ms` and `jitter_ms` of a table, where they are not whole numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -65,48 +56,57 @@ pub struct Model {
     pub nodes: BTreeMap<NodeId, NodeSettings>,
 }
 
-pub(super) fn from_ms(ms: f64) -> Duration {
-    Duration::from_nanos((ms * 1e6).round() as u64)
-}
-
 impl Fractions {
-    fn read(section: &Section<'_>) -> Result<Self, ScenarioError> {
-        let read = |key| Ok(section.fraction(key, LATENCY_MS)?.map(from_ms));
-        Ok(Self { latency: read("latency_ms")?, jitter: read("jitter_ms")? })
+    fn of(latency: &Setting<u64>, jitter: &Setting<u64>) -> Self {
+        let exact = |setting: &Setting<u64>| match setting {
+            Setting::Fraction(ms) => Some(Latency(*ms).duration()),
+            _ => None,
+        };
+        Self { latency: exact(latency), jitter: exact(jitter) }
     }
 }
 
 impl Model {
-    /// Reads only the model of the scenario in `text`. Its other keys need not be valid, as in the artifact of another build.
+    /// Reads only the model of the scenario in `text`. It may have unknown keys, faults and steps, as in the artifact of another build.
     pub fn of(file: &str, text: &str) -> Result<Self, ScenarioError> {
-        let source = Document { file, text };
-        let table = source.parse()?;
-        Self::read(&Section::unchecked_root(source, &table), None)
+        reader::with_root(file, text, |root| {
+            let file: File = root.read(Others::Anything)?;
+            file.network.check()?;
+            file.disk.check()?;
+            Self::new(&file, None)
+        })
     }
 
     /// `largest` is the largest cluster and number of clients of any run. With them, the names of parties are checked.
-    pub(super) fn read(root: &Section<'_>, largest: Option<(&Cluster, u64)>) -> Result<Self, ScenarioError> {
-        let protocol = root.section("protocol", PROTOCOL_KEYS)?;
-        let is_off = |key| Ok::<_, ScenarioError>(protocol.flag(key)? == Some(false));
-        let mut disabled = Vec::new();
-        let extensions = [Extension::PreVote, Extension::CheckQuorum, Extension::LeaderStickiness];
-        for (key, extension) in PROTOCOL_KEYS.iter().zip(extensions) {
-            disabled.extend(is_off(key)?.then_some(extension));
+    pub(super) fn new(file: &File, largest: Option<(&Cluster, u64)>) -> Result<Self, Invalid> {
+        let File { protocol, network, disk, .. } = file;
+        let switches = [
+            (protocol.pre_vote, Extension::PreVote),
+            (protocol.check_quorum, Extension::CheckQuorum),
+            (protocol.leader_stickiness, Extension::LeaderStickiness),
+        ];
+        let arrivals_per_second = file.workload.arrivals_per_second;
+        if let Some(Err(why)) =
+            arrivals_per_second.map(|rate| super::setting::check_bounds(rate, &(0.01..=1e6)))
+        {
+            return Err(Invalid::at(&["workload", "arrivals_per_second"], why));
         }
-        let network = root.open("network")?;
-        let measure_from_ms = root.open("phases")?.single("measure_from_ms", 0..=36_000_000)?;
         Ok(Self {
-            disabled,
-            has_blocking_migration: is_off("live_migration")?,
-            knob: protocol.single("knob", 0..=u64::from(u32::MAX))?.map_or(0, |knob| knob as u32),
-            election_timeout_max_ms: root.open("cluster")?.single("election_timeout_max_ms", 10..=120_000)?,
-            links: read_links(&network, largest)?,
-            reset: network.single("reset_ms", LATENCY_MS)?.map(from_ms),
-            network: Fractions::read(&network)?,
-            disk: Fractions::read(&root.open("disk")?)?,
-            measure_from: Duration::from_millis(measure_from_ms.unwrap_or_default()),
-            arrivals_per_second: root.open("workload")?.single("arrivals_per_second", 0.01..=1e6)?,
-            nodes: nodes::read(root, largest.map(|(cluster, _)| cluster))?,
+            disabled: switches
+                .into_iter()
+                .filter(|(is_on, _)| *is_on == Some(false))
+                .map(|(_, it)| it)
+                .collect(),
+            has_blocking_migration: protocol.live_migration == Some(false),
+            knob: protocol.knob.map_or(0, |knob| knob.0 as u32),
+            election_timeout_max_ms: file.cluster.election_timeout_max_ms.map(|max| max.0),
+            links: links(network, largest).map_err(|invalid| invalid.within("network"))?,
+            reset: network.reset_ms.map(Latency::duration),
+            network: Fractions::of(&network.latency_ms, &network.jitter_ms),
+            disk: Fractions::of(&disk.latency_ms, &disk.jitter_ms),
+            measure_from: Duration::from_millis(file.phases.measure_from_ms.map_or(0, |from| from.0)),
+            arrivals_per_second,
+            nodes: nodes::settings(&file.node, largest.map(|(cluster, _)| cluster))?,
         })
     }
 
@@ -157,23 +157,22 @@ fn party(name: &str, largest: Option<(&Cluster, u64)>) -> Option<Party> {
         .filter(exists)
 }
 
-/// Reads `[network.regions]`.
-fn read_regions<'t>(
-    section: &Section<'t>,
+/// The parties of each region in `[network.regions]`.
+fn regions<'t>(
+    network: &'t NetworkSettings,
     largest: Option<(&Cluster, u64)>,
-) -> Result<BTreeMap<&'t str, Vec<Party>>, ScenarioError> {
+) -> Result<BTreeMap<&'t str, Vec<Party>>, Invalid> {
+    let error = |region: &str, message: &str| Invalid::at(&["regions", region], message);
     let mut regions: BTreeMap<&str, Vec<Party>> = BTreeMap::new();
-    for region in section.keys() {
+    for (region, names) in &network.regions {
         if party(region, None).is_some() {
-            return Err(
-                section.error(region, "is the name of a node or client; give the region another name")
-            );
+            return Err(error(region, "is the name of a node or client; give the region another name"));
         }
-        for name in section.texts(region)?.unwrap_or_default() {
-            let missing = || section.error(region, format!("the scenario has no node or client `{name}`"));
+        for name in &names.0 {
+            let missing = || error(region, &format!("the scenario has no node or client `{name}`"));
             let member = party(name, largest).ok_or_else(missing)?;
             if let Some((other, _)) = regions.iter().find(|(_, members)| members.contains(&member)) {
-                return Err(section.error(region, format!("{name} is already in the region `{other}`")));
+                return Err(error(region, &format!("{name} is already in the region `{other}`")));
             }
             regions.entry(region).or_default().push(member);
         }
@@ -185,40 +184,40 @@ fn read_regions<'t>(
         let is_placed = |name: &String| regions.values().flatten().any(|it| Some(*it) == party(name, None));
         let mut names = nodes.chain((1..=clients).map(|number| format!("c{number}")));
         if let Some((name, region)) = names.find(|name| !is_placed(name)).zip(regions.keys().next()) {
-            return Err(section.error(region, format!("{name} is in no region; add it to one")));
+            return Err(error(region, &format!("{name} is in no region; add it to one")));
         }
     }
     Ok(regions)
 }
 
-/// Reads `[network.links]`. An entry for two parties overrides one for their regions, and the way back has the same latency unless it
+/// The latencies of `[network.links]`. An entry for two parties overrides one for their regions, and the way back has the same latency unless it
 /// has an entry too.
-fn read_links(
-    network: &Section<'_>,
+fn links(
+    network: &NetworkSettings,
     largest: Option<(&Cluster, u64)>,
-) -> Result<BTreeMap<(Party, Party), Duration>, ScenarioError> {
-    let (regions, table) = (read_regions(&network.open("regions")?, largest)?, network.open("links")?);
-    let members = |section: &Section<'_>, name: &str| {
+) -> Result<BTreeMap<(Party, Party), Duration>, Invalid> {
+    let regions = regions(network, largest)?;
+    let members = |path: &[&str]| {
+        let name = path[path.len() - 1];
         regions.get(name).cloned().or_else(|| party(name, largest).map(|party| vec![party])).ok_or_else(
             || {
                 let known: Vec<&str> = regions.keys().copied().collect();
                 let hint = if known.is_empty() { String::new() } else { nearest_or_all(name, &known) };
-                section.error(
-                    name,
+                Invalid::at(
+                    path,
                     format!("`{name}` is neither a region nor a node or client of the scenario{hint}"),
                 )
             },
         )
     };
     let mut entries = Vec::new();
-    for from in table.keys() {
-        let (senders, row) = (members(&table, from)?, table.open(from)?);
-        for to in row.keys() {
-            let (receivers, latency) =
-                (members(&row, to)?, from_ms(row.single(to, LATENCY_MS)?.unwrap_or_default()));
+    for (from, row) in network.links.iter().map(|(from, row)| (from.as_str(), row)) {
+        let senders = members(&["links", from])?;
+        for (to, latency) in row.iter().map(|(to, latency)| (to.as_str(), latency.duration())) {
+            let receivers = members(&["links", from, to])?;
             let named_parties = [from, to].iter().filter(|name| !regions.contains_key(*name)).count();
             if from == to && named_parties > 0 {
-                return Err(row.error(to, "a link needs two different ends"));
+                return Err(Invalid::at(&["links", from, to], "a link needs two different ends"));
             }
             entries.push(((named_parties, false), (to, receivers.clone()), (from, senders.clone()), latency));
             entries.push(((named_parties, true), (from, senders.clone()), (to, receivers), latency));
@@ -229,7 +228,7 @@ fn read_links(
             let message = format!(
                 "the latency between two regions is missing; add `{one}.{other} = MS` to [network.links]"
             );
-            return Err(network.error("regions", message));
+            return Err(Invalid::at(&["regions"], message));
         }
     }
     entries.sort_by_key(|(precedence, ..)| *precedence);

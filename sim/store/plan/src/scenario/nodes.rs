@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use eraft_base::types::NodeId;
 
-use super::model::{Fractions, LATENCY_MS, Model, from_ms};
-use super::reader::{ScenarioError, Section};
+use super::error::Invalid;
+use super::file::NodeTable;
+use super::model::{Fractions, Model};
+use super::reader::Section;
+use super::values::Latency;
 use super::{Cluster, ClusterSettings, places};
-
-const CLUSTER_KEYS: &[&str] = &["election_timeout_ms", "election_timeout_max_ms", "heartbeat_ms"];
 
 /// The settings in which one node differs from the others.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -27,37 +28,39 @@ pub struct NodeSettings {
     pub link_latency: Option<Duration>,
 }
 
-/// Reads `[node]`. With `largest`, the nodes must exist in that cluster.
-pub(super) fn read(
-    root: &Section<'_>,
-    largest: Option<&Cluster>,
-) -> Result<BTreeMap<NodeId, NodeSettings>, ScenarioError> {
+/// Explains `node = 5`, which is an easy mistake for `cluster.nodes`.
+pub(super) fn check_is_table(root: &Section<'_>) -> Result<(), Invalid> {
     let misplaced = "expected a table of nodes, as in [node.n1.disk]; for their number, write cluster.nodes";
-    let table = root.open("node").map_err(|_| root.error("node", misplaced))?;
+    root.get::<BTreeMap<String, serde::de::IgnoredAny>>("node")
+        .map(drop)
+        .map_err(|_| root.error("node", misplaced))
+}
+
+/// The settings in `[node]`. With `largest`, the nodes must exist in that cluster.
+pub(super) fn settings(
+    tables: &BTreeMap<String, NodeTable>,
+    largest: Option<&Cluster>,
+) -> Result<BTreeMap<NodeId, NodeSettings>, Invalid> {
     let known: Option<Vec<NodeId>> =
         largest.map(|cluster| places::of(cluster).into_iter().flat_map(|(_, nodes)| nodes).collect());
     let exists = |node: &NodeId| known.as_ref().is_none_or(|known| known.contains(node));
     let mut nodes = BTreeMap::new();
-    for name in table.keys() {
-        let Some(node) = places::node_of(name).filter(|node| exists(node) && places::name(*node) == name)
+    for (name, NodeTable { cluster, disk, network }) in tables {
+        let Some(node) = places::node_of(name).filter(|node| exists(node) && places::name(*node) == *name)
         else {
             let names: Vec<String> = known.iter().flatten().copied().map(places::name).collect();
             let message = format!("the scenario has no node `{name}`; its nodes are {}", names.join(", "));
-            return Err(table.error(name, message));
+            return Err(Invalid::at(&["node", name], message));
         };
-        let own = table.section(name, &["cluster", "disk", "network"])?;
-        let cluster = own.section("cluster", CLUSTER_KEYS)?;
-        let disk = own.section("disk", &["latency_ms", "jitter_ms"])?;
-        let network = own.section("network", &["latency_ms"])?;
         let settings = NodeSettings {
-            election_timeout_ms: cluster.single("election_timeout_ms", 10..=60_000)?,
-            election_timeout_max_ms: cluster.single("election_timeout_max_ms", 10..=120_000)?,
-            heartbeat_ms: cluster.single("heartbeat_ms", 5..=10_000)?,
+            election_timeout_ms: cluster.election_timeout_ms.map(|ms| ms.0),
+            election_timeout_max_ms: cluster.election_timeout_max_ms.map(|ms| ms.0),
+            heartbeat_ms: cluster.heartbeat_ms.map(|ms| ms.0),
             disk: Fractions {
-                latency: disk.single("latency_ms", LATENCY_MS)?.map(from_ms),
-                jitter: disk.single("jitter_ms", LATENCY_MS)?.map(from_ms),
+                latency: disk.latency_ms.map(Latency::duration),
+                jitter: disk.jitter_ms.map(Latency::duration),
             },
-            link_latency: network.single("latency_ms", LATENCY_MS)?.map(from_ms),
+            link_latency: network.latency_ms.map(Latency::duration),
         };
         nodes.insert(node, settings);
     }
@@ -65,34 +68,30 @@ pub(super) fn read(
 }
 
 /// Checks that the timers of the nodes fit together in every run. Any node may lead, so each heartbeat must suit each timeout.
-pub(super) fn check_timers(
-    root: &Section<'_>,
-    model: &Model,
-    cluster: &ClusterSettings,
-) -> Result<(), ScenarioError> {
+pub(super) fn check_timers(model: &Model, cluster: &ClusterSettings) -> Result<(), Invalid> {
     let all = || model.nodes.values();
     let longest_heartbeat =
         all().filter_map(|it| it.heartbeat_ms).fold(cluster.heartbeat_ms.high(), u64::max);
     let shortest_timeout =
         all().filter_map(|it| it.election_timeout_ms).fold(cluster.election_timeout_ms.low(), u64::min);
     for (node, own) in &model.nodes {
-        let section = root.open("node")?.open(&places::name(*node))?.open("cluster")?;
+        let error = |key, message| Invalid::at(&["node", &places::name(*node), "cluster", key], message);
         if let Some(ms) = own.heartbeat_ms.filter(|ms| 2 * ms > shortest_timeout) {
             let message = format!(
                 "{ms} ms is more than half of the shortest election timeout ({shortest_timeout} ms); lower it"
             );
-            return Err(section.error("heartbeat_ms", message));
+            return Err(error("heartbeat_ms", message));
         }
         if let Some(ms) = own.election_timeout_ms.filter(|ms| *ms < 2 * longest_heartbeat) {
             let message = format!(
                 "{ms} ms is less than twice the longest heartbeat_ms ({longest_heartbeat} ms); raise it, or lower the heartbeat"
             );
-            return Err(section.error("election_timeout_ms", message));
+            return Err(error("election_timeout_ms", message));
         }
         let min = own.election_timeout_ms.unwrap_or(cluster.election_timeout_ms.high());
         if let Some(max) = own.election_timeout_max_ms.filter(|max| *max < min) {
             let message = format!("{max} ms is below the node's election_timeout_ms ({min} ms)");
-            return Err(section.error("election_timeout_max_ms", message));
+            return Err(error("election_timeout_max_ms", message));
         }
     }
     Ok(())

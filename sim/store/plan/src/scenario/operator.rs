@@ -6,41 +6,7 @@ use std::fmt;
 use eraft_base::types::GroupId;
 use serde::{Deserialize, Serialize};
 
-use super::Cluster;
-use super::reader::{ScenarioError, Section};
-use super::setting::section;
 use crate::scenario::places;
-
-section! {
-    /// Operators, which send commands to controllers while faults happen. In a cluster without groups they are the only
-    /// clients.
-    Operators, OperatorsSettings, "operators" {
-        /// How many.
-        operators: u64 = 0, 0 => 16;
-        /// Commands of each while faults happen, at most.
-        commands: u64 = 100, 0 => 100_000;
-        /// Commands of each after the faults.
-        liveness_commands: u64 = 5, 1 => 1_000;
-        /// The mean pause before a command.
-        think_ms: u64 = 100, 0 => 60_000;
-        /// How long a command may take.
-        deadline_ms: u64 = 3_000, 10 => 600_000;
-        /// The groups that commands name: so many, from g100 on.
-        names: u64 = 6, 1 => 100;
-        /// Weight of joins.
-        joins: u64 = 25, 0 => 1_000;
-        /// Weight of leaves.
-        leaves: u64 = 20, 0 => 1_000;
-        /// Weight of moves, which pin a shard.
-        moves: u64 = 15, 0 => 1_000;
-        /// Weight of the ends of pins.
-        unpins: u64 = 10, 0 => 1_000;
-        /// Weight of rollbacks to an earlier placement.
-        rollbacks: u64 = 5, 0 => 1_000;
-        /// Weight of questions.
-        queries: u64 = 25, 0 => 1_000;
-    }
-}
 
 /// What a command does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,30 +106,6 @@ impl TryFrom<String> for Command {
         parse()
             .ok_or_else(|| format!("`{text}` is not a valid command; expected `join g100+g102 after 12ms`"))
     }
-}
-
-/// Reads `[operators]`.
-pub(super) fn read(root: &Section<'_>, cluster: &Cluster) -> Result<OperatorsSettings, ScenarioError> {
-    let section = root.section("operators", OperatorsSettings::KEYS)?;
-    let settings = OperatorsSettings::read(&section)?;
-    if cluster.ctrlers == 0 && settings.operators.high() > 0 {
-        return Err(section.error("operators", "operators need controllers, but `cluster.ctrlers` is 0"));
-    }
-    if cluster.groups > 0 && section.has("names") {
-        return Err(section.error("names", "not allowed when the cluster has `groups`"));
-    }
-    let weights = [
-        &settings.joins,
-        &settings.leaves,
-        &settings.moves,
-        &settings.unpins,
-        &settings.rollbacks,
-        &settings.queries,
-    ];
-    if weights.iter().all(|weight| weight.low() == 0) {
-        return Err(section.error("joins", "the weights can all be 0; at least one must be positive"));
-    }
-    Ok(settings)
 }
 
 #[cfg(test)]

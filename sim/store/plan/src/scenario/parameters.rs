@@ -5,9 +5,9 @@ use std::ops::RangeInclusive;
 
 use eraft_env::random::Draws;
 
+use super::error::Invalid;
 use super::fault::{Direction, MessageKind, RotStore, Shape, Stores};
-use super::hint::nearest_or_all;
-use super::reader::{ScenarioError, Section};
+use super::reader::Section;
 use super::setting::{Number, Setting};
 
 /// The longest time in a scenario.
@@ -98,20 +98,21 @@ pub(super) trait FaultParameter<T: Sampled> {
     fn key(&self) -> &'static str;
 
     /// Reads the key from `section`. Returns `None` if it is absent.
-    fn values(&self, section: &Section<'_>) -> Result<Option<T::Values>, ScenarioError>;
+    fn values(&self, section: &Section<'_>) -> Result<Option<T::Values>, Invalid>;
 
     /// Returns the default in `[random_faults]` if `is_random` is set, and otherwise the default in `[[faults]]`.
     fn default_values(&self, is_random: bool) -> T::Values;
 
-    fn values_or_default(&self, section: &Section<'_>, is_random: bool) -> Result<T::Values, ScenarioError> {
+    fn values_or_default(&self, section: &Section<'_>, is_random: bool) -> Result<T::Values, Invalid> {
         Ok(self.values(section)?.unwrap_or_else(|| self.default_values(is_random)))
     }
 }
 
 impl<T: Number> Parameter<T> {
-    /// Reads the key from `section`, or returns the default if it is absent.
-    pub(super) fn read(self, section: &Section<'_>) -> Result<Setting<T>, ScenarioError> {
-        Ok(self.values(section)?.unwrap_or(self.default))
+    /// Checks the `written` value, or returns the default if there is none.
+    pub(super) fn or_default(self, written: Option<Setting<T>>) -> Result<Setting<T>, Invalid> {
+        let setting = written.unwrap_or(self.default);
+        setting.check(&self.bounds, false).map(|()| setting).map_err(|invalid| invalid.within(self.key))
     }
 }
 
@@ -120,7 +121,7 @@ impl<T: Number> FaultParameter<T> for Parameter<T> {
         self.key
     }
 
-    fn values(&self, section: &Section<'_>) -> Result<Option<Setting<T>>, ScenarioError> {
+    fn values(&self, section: &Section<'_>) -> Result<Option<Setting<T>>, Invalid> {
         section.setting(self.key, self.bounds.clone())
     }
 
@@ -134,8 +135,8 @@ impl<T: Copy + Sampled<Values = Vec<T>>> FaultParameter<T> for Choice<T> {
         self.key
     }
 
-    fn values(&self, section: &Section<'_>) -> Result<Option<Vec<T>>, ScenarioError> {
-        read_words(section, self.key, self.words)
+    fn values(&self, section: &Section<'_>) -> Result<Option<Vec<T>>, Invalid> {
+        section.texts(self.key)?.map(|words| meanings(section, self.key, &words, self.words)).transpose()
     }
 
     fn default_values(&self, is_random: bool) -> Vec<T> {
@@ -151,8 +152,8 @@ impl FaultParameter<bool> for Flag {
         self.key
     }
 
-    fn values(&self, section: &Section<'_>) -> Result<Option<Vec<bool>>, ScenarioError> {
-        Ok(section.flag(self.key)?.map(|value| vec![value]))
+    fn values(&self, section: &Section<'_>) -> Result<Option<Vec<bool>>, Invalid> {
+        Ok(section.get(self.key)?.map(|value| vec![value]))
     }
 
     fn default_values(&self, is_random: bool) -> Vec<bool> {
@@ -160,24 +161,17 @@ impl FaultParameter<bool> for Flag {
     }
 }
 
-/// Reads one or more names and looks them up in `known`. Returns `None` if `key` is absent.
-pub(super) fn read_words<T: Copy>(
+/// Looks up `words`, the value of `key`, in `known`.
+pub(super) fn meanings<T: Copy>(
     section: &Section<'_>,
     key: &str,
-    known: &[(&'static str, T)],
-) -> Result<Option<Vec<T>>, ScenarioError> {
-    let Some(words) = section.texts(key)? else { return Ok(None) };
+    words: &[String],
+    known: &[(&str, T)],
+) -> Result<Vec<T>, Invalid> {
     if words.is_empty() {
         return Err(section.error(key, "the list is empty"));
     }
-    let value = |word: &str| {
-        let found = known.iter().find(|(known, _)| *known == word).map(|(_, value)| *value);
-        found.ok_or_else(|| {
-            let names: Vec<&str> = known.iter().map(|(word, _)| *word).collect();
-            section.error(key, format!("unknown value `{word}`{}", nearest_or_all(word, &names)))
-        })
-    };
-    words.into_iter().map(value).collect::<Result<_, _>>().map(Some)
+    words.iter().map(|word| section.meaning(key, word, known)).collect()
 }
 
 pub(super) const AT_MS: Parameter<u64> = Parameter {

@@ -1,14 +1,22 @@
 //! Scenario settings: a fixed number or a set that each run samples from, and the sections made of such settings.
 
 use std::fmt;
+use std::marker::PhantomData;
 use std::ops::RangeInclusive;
 
 use eraft_env::random::Draws;
-use serde::{Deserialize, Serialize};
-use toml::de::DeValue;
+use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
+use serde::de::{DeserializeOwned, Error, MapAccess, SeqAccess, Unexpected, Visitor};
+use serde::{Deserialize, Deserializer};
+
+use super::error::Invalid;
+
+/// The settings that are whole numbers in a plan, but may be fractions in a scenario.
+pub(super) const FRACTIONAL: [&str; 4] =
+    ["network.latency_ms", "network.jitter_ms", "disk.latency_ms", "disk.jitter_ms"];
 
 /// A number that a scenario sets.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Setting<T> {
     /// Always this.
     Fixed(T),
@@ -16,6 +24,8 @@ pub enum Setting<T> {
     Range(T, T),
     /// One of these.
     Choices(Vec<T>),
+    /// A fraction in place of a whole number. A plan has the number above it, from which the oracles derive their bounds.
+    Fraction(f64),
 }
 
 impl<T: Number> Setting<T> {
@@ -24,6 +34,7 @@ impl<T: Number> Setting<T> {
         let mut draw = draws.draw(site, number, ordinal);
         match self {
             Setting::Fixed(value) => *value,
+            Setting::Fraction(exact) => T::at_least(*exact),
             Setting::Range(low, high) => T::between(&mut draw, *low, *high),
             Setting::Choices(values) => *draw.pick(values).expect("a list of choices is never empty"),
         }
@@ -39,10 +50,41 @@ impl<T: Number> Setting<T> {
         self.extreme(|left, right| left > right)
     }
 
+    /// Checks that all of its values are within `bounds`.
+    pub(super) fn check(&self, bounds: &RangeInclusive<T>, may_be_fraction: bool) -> Result<(), Invalid> {
+        let one = |number| check_bounds(number, bounds).map_err(Invalid::new);
+        let all = |numbers: &[T]| {
+            (0..)
+                .zip(numbers)
+                .try_for_each(|(index, it): (usize, _)| one(*it).map_err(|why| why.within(index)))
+        };
+        match self {
+            Setting::Fixed(number) => one(*number),
+            Setting::Fraction(_) if !may_be_fraction => {
+                Err(Invalid::expected(&Forms::<T>(PhantomData) as &dyn serde::de::Expected))
+            }
+            Setting::Fraction(exact)
+                if exact.is_nan() || *exact < 0.0 || !bounds.contains(&T::at_least(*exact)) =>
+            {
+                Err(Invalid::new(format!("{exact} is not within {} to {}", bounds.start(), bounds.end())))
+            }
+            Setting::Fraction(_) => Ok(()),
+            Setting::Range(low, high) if low > high => {
+                Err(Invalid::new(format!("the range starts at {low} and ends below, at {high}")))
+            }
+            Setting::Range(low, high) => all(&[*low, *high]),
+            Setting::Choices(numbers) if numbers.is_empty() => {
+                Err(Invalid::at(&["choices"], "expected a list with a number at least, as in [3, 5]"))
+            }
+            Setting::Choices(numbers) => all(numbers).map_err(|why| why.within("choices")),
+        }
+    }
+
     fn extreme(&self, wins: impl Fn(T, T) -> bool) -> T {
         let of_two = |left, right| if wins(right, left) { right } else { left };
         match self {
             Setting::Fixed(value) => *value,
+            Setting::Fraction(exact) => T::at_least(*exact),
             Setting::Range(low, high) => of_two(*low, *high),
             Setting::Choices(values) => {
                 values.iter().copied().reduce(of_two).expect("a list of choices is never empty")
@@ -51,14 +93,63 @@ impl<T: Number> Setting<T> {
     }
 }
 
+impl<'de, T: Number> Deserialize<'de> for Setting<T> {
+    fn deserialize<D: Deserializer<'de>>(reader: D) -> Result<Self, D::Error> {
+        reader.deserialize_any(Forms(PhantomData))
+    }
+}
+
+/// Reads the forms of a [`Setting`].
+struct Forms<T>(PhantomData<T>);
+
+impl<'de, T: Number> Visitor<'de> for Forms<T> {
+    type Value = Setting<T>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}, a range [low, high] or {{ choices = [..] }}", T::KIND)
+    }
+
+    fn visit_i64<E: Error>(self, number: i64) -> Result<Setting<T>, E> {
+        T::of_integer(number)
+            .map(Setting::Fixed)
+            .ok_or_else(|| E::invalid_type(Unexpected::Signed(number), &self))
+    }
+
+    fn visit_f64<E: Error>(self, number: f64) -> Result<Setting<T>, E> {
+        Ok(T::of_float(number))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<Setting<T>, A::Error> {
+        match Vec::<T>::deserialize(SeqAccessDeserializer::new(items))?[..] {
+            [low, high] => Ok(Setting::Range(low, high)),
+            ref others => Err(A::Error::custom(format!(
+                "a range has two numbers, [low, high], not {}; several alternatives are {{ choices = [..] }}",
+                others.len()
+            ))),
+        }
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, entries: A) -> Result<Setting<T>, A::Error> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Listed<T> {
+            choices: Option<Vec<T>>,
+        }
+        let listed = Listed::deserialize(MapAccessDeserializer::new(entries))?;
+        Ok(Setting::Choices(listed.choices.unwrap_or_default()))
+    }
+}
+
 /// A type of number that a setting may hold.
-pub trait Number: Copy + PartialOrd + fmt::Display {
+pub trait Number: Copy + PartialOrd + fmt::Display + DeserializeOwned {
     /// Its name in error messages.
     const KIND: &'static str;
     /// Its name in a JSON schema.
     const JSON: &'static str = "number";
-    /// The value as a number of this kind.
-    fn read(value: &DeValue<'_>) -> Option<Self>;
+    fn of_integer(number: i64) -> Option<Self>;
+    fn of_float(number: f64) -> Setting<Self>;
+    /// The smallest number of this type that is not below `number`.
+    fn at_least(number: f64) -> Self;
     /// Uniform between the two.
     fn between(draw: &mut eraft_env::random::Draw, low: Self, high: Self) -> Self;
 }
@@ -67,9 +158,16 @@ impl Number for u64 {
     const KIND: &'static str = "a whole number";
     const JSON: &'static str = "integer";
 
-    fn read(value: &DeValue<'_>) -> Option<Self> {
-        let integer = value.as_integer()?;
-        u64::from_str_radix(integer.as_str(), integer.radix()).ok()
+    fn of_integer(number: i64) -> Option<Self> {
+        number.try_into().ok()
+    }
+
+    fn of_float(number: f64) -> Setting<Self> {
+        Setting::Fraction(number)
+    }
+
+    fn at_least(number: f64) -> Self {
+        number.ceil() as u64
     }
 
     fn between(draw: &mut eraft_env::random::Draw, low: Self, high: Self) -> Self {
@@ -80,12 +178,16 @@ impl Number for u64 {
 impl Number for f64 {
     const KIND: &'static str = "a number";
 
-    fn read(value: &DeValue<'_>) -> Option<Self> {
-        match value {
-            DeValue::Float(float) => float.as_str().parse().ok(),
-            DeValue::Integer(integer) if integer.radix() == 10 => integer.as_str().parse().ok(),
-            _ => None,
-        }
+    fn of_integer(number: i64) -> Option<Self> {
+        Some(number as f64)
+    }
+
+    fn of_float(number: f64) -> Setting<Self> {
+        Setting::Fixed(number)
+    }
+
+    fn at_least(number: f64) -> Self {
+        number
     }
 
     fn between(draw: &mut eraft_env::random::Draw, low: Self, high: Self) -> Self {
@@ -104,13 +206,15 @@ pub(super) fn check_bounds<T: Number>(number: T, bounds: &RangeInclusive<T>) -> 
 }
 
 /// Declares a section of a scenario. Each option states its type, default and bounds once. The macro generates the
-/// struct of sampled values and the struct of settings, with its parser, sampler and schema.
+/// struct of sampled values and the struct of settings, with its parser, sampler and schema. The keys under `fixed` are not sampled.
 macro_rules! section {
     (
         $(#[$doc:meta])*
         $name:ident, $settings:ident, $path:literal {
             $( $(#[doc = $field_doc:literal])* $field:ident: $type:ty = $default:expr, $low:expr => $high:expr; )*
-        }
+        } $(fixed {
+            $( $(#[doc = $fixed_doc:literal])* $fixed:ident: $fixed_type:ty; )*
+        })?
     ) => {
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
@@ -136,33 +240,35 @@ macro_rules! section {
         }
 
         #[doc = concat!("What the section `", $path, "` of a scenario says.")]
-        #[derive(Clone, Debug, PartialEq)]
-        #[cfg_attr(
-            test,
-            derive(schemars::JsonSchema),
-            schemars(inline, deny_unknown_fields, transform = $crate::scenario::schema::transforms::optional_keys)
-        )]
+        #[derive(Clone, Debug, PartialEq, serde::Deserialize)]
+        #[serde(default, deny_unknown_fields)]
+        #[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
         pub struct $settings { $(
             $(#[doc = $field_doc])*
             #[cfg_attr(test, schemars(transform = $crate::scenario::schema::transforms::bounded::<$type>(
                 $low..=$high,
                 Some($crate::scenario::setting::Setting::Fixed($default)),
+                $crate::scenario::setting::FRACTIONAL.contains(&concat!($path, ".", stringify!($field))),
             )))]
             pub $field: $crate::scenario::setting::Setting<$type>,
-        )* }
+        )* $($(
+            $(#[doc = $fixed_doc])*
+            pub(super) $fixed: $fixed_type,
+        )*)? }
+
+        impl Default for $settings {
+            fn default() -> Self {
+                Self { $( $field: $crate::scenario::setting::Setting::Fixed($default), )* $($( $fixed: Default::default(), )*)? }
+            }
+        }
 
         impl $settings {
-            /// The keys of this section.
-            pub const KEYS: &'static [&'static str] = &[$( stringify!($field) ),*];
-
-            pub(in crate::scenario) fn read(
-                section: &$crate::scenario::reader::Section<'_>,
-            ) -> Result<Self, $crate::scenario::reader::ScenarioError> {
-                Ok(Self {
-                    $( $field: section
-                        .setting(stringify!($field), $low..=$high)?
-                        .unwrap_or($crate::scenario::setting::Setting::Fixed($default)), )*
-                })
+            pub(super) fn check(&self) -> Result<(), $crate::scenario::error::Invalid> {
+                use $crate::scenario::setting::FRACTIONAL;
+                $( self.$field
+                    .check(&($low..=$high), FRACTIONAL.contains(&concat!($path, ".", stringify!($field))))
+                    .map_err(|invalid| invalid.within(stringify!($field)).within($path))?; )*
+                Ok(())
             }
 
             /// The numbers of one run.

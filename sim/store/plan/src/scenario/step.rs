@@ -11,7 +11,7 @@ use eraft_base::types::GroupId;
 use serde::{Deserialize, Serialize};
 
 use super::CommandKind;
-use super::reader::ScenarioError;
+use super::error::Invalid;
 use super::steps::Reader;
 use super::who::Who;
 
@@ -38,9 +38,9 @@ macro_rules! keys {
         /// Returns each key with its schema.
         #[cfg(test)]
         pub(super) fn key_schemas(generator: &mut schemars::SchemaGenerator) -> Vec<(&'static str, schemars::Schema)> {
-            use super::schema::tables::Steps;
             use super::schema::transforms::described;
-            use super::schema::values::{CountOrRange, CountOrTexts, DefaultFalse, Probability, Texts};
+            use super::schema::catalogues::{CountOrTexts, Steps, Texts};
+            use super::schema::values::{CountOrRange, DefaultFalse, Probability};
             vec![$( (stringify!($key), described($about, generator.subschema_for::<$type>())), )*]
         }
 
@@ -120,7 +120,7 @@ pub(super) struct Word {
     pub(super) about: &'static str,
     /// The keys of each field.
     fields: &'static [&'static [&'static str]],
-    pub(super) read: fn(&mut Reader<'_, '_>) -> Result<Step, ScenarioError>,
+    pub(super) read: fn(&mut Reader<'_, '_>) -> Result<Step, Invalid>,
 }
 
 impl Word {

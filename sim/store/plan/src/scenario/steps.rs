@@ -8,8 +8,9 @@ use std::ops::RangeInclusive;
 
 use eraft_base::types::{GroupId, NodeId};
 
+use super::error::Invalid;
 use super::hint::suggestion;
-use super::reader::{ScenarioError, Section};
+use super::reader::Section;
 use super::setting::Setting;
 use super::step::{KEYS, Loss, Spread, Step, WORDS};
 use super::who::Who;
@@ -39,7 +40,7 @@ pub(super) struct Defined {
 }
 
 /// Reads and validates the `steps` of a scenario for `cluster`.
-pub(super) fn read(root: &Section<'_>, cluster: &Cluster) -> Result<Vec<Step>, ScenarioError> {
+pub(super) fn read(root: &Section<'_>, cluster: &Cluster) -> Result<Vec<Step>, Invalid> {
     let mut scope = Defined { cluster: cluster.clone(), names: BTreeSet::new(), clients: BTreeSet::new() };
     let steps = read_list(root, &mut scope)?;
     check_repeats(&steps).map_err(|reason| root.error("steps", reason))?;
@@ -74,19 +75,20 @@ pub fn check_repeats(steps: &[Step]) -> Result<(), String> {
     }
 }
 
-fn read_list(section: &Section<'_>, scope: &mut Defined) -> Result<Vec<Step>, ScenarioError> {
-    section.tables("steps")?.into_iter().map(|step| read_step(step, scope)).collect()
+fn read_list(section: &Section<'_>, scope: &mut Defined) -> Result<Vec<Step>, Invalid> {
+    section.tables("steps")?.iter().map(|step| read_step(step, scope)).collect()
 }
 
-fn read_step(section: Section<'_>, scope: &mut Defined) -> Result<Step, ScenarioError> {
+fn read_step(section: &Section<'_>, scope: &mut Defined) -> Result<Step, Invalid> {
     let words: Vec<_> = WORDS.iter().map(|word| (word.word, word)).collect();
     // Report a missing `do` before unknown keys, because the unknown key is probably a wrong guess at `do`.
-    let Some(word) = section.word("do", &words)? else {
+    let Some(word) = section.get::<String>("do")? else {
         let message = "missing: what is to be done? As in { do = \"crash\", nodes = \"n1\" }";
         return Err(section.error("do", message));
     };
+    let word = section.meaning("do", &word, &words)?;
     let all: Vec<&str> = KEYS.iter().copied().chain(["do"]).collect();
-    let section = &section.refuse_unknown(&all)?;
+    section.refuse_unknown(&all)?;
     let (name, keys) = (word.word, word.keys());
     if PLACEMENT_WORDS.contains(&name) && scope.cluster.ctrlers == 0 {
         return Err(section.error("do", format!("`{name}` needs controllers: `cluster.ctrlers` is 0")));
@@ -119,27 +121,23 @@ pub(super) struct Reader<'r, 't> {
 }
 
 impl Reader<'_, '_> {
-    fn missing(&self, key: &str) -> ScenarioError {
+    fn missing(&self, key: &str) -> Invalid {
         self.section.error(key, format!("missing: `{key}` has no default here"))
     }
 
-    pub(super) fn flag(&self, key: &str) -> Result<bool, ScenarioError> {
-        Ok(self.section.flag(key)?.unwrap_or(false))
+    pub(super) fn flag(&self, key: &str) -> Result<bool, Invalid> {
+        Ok(self.section.get(key)?.unwrap_or(false))
     }
 
-    pub(super) fn text(&self, key: &str) -> Result<String, ScenarioError> {
+    pub(super) fn text(&self, key: &str) -> Result<String, Invalid> {
         self.optional_text(key)?.ok_or_else(|| self.missing(key))
     }
 
-    pub(super) fn optional_text(&self, key: &str) -> Result<Option<String>, ScenarioError> {
-        Ok(self.section.text(key)?.map(str::to_owned))
+    pub(super) fn optional_text(&self, key: &str) -> Result<Option<String>, Invalid> {
+        self.section.get(key)
     }
 
-    pub(super) fn optional(
-        &self,
-        key: &str,
-        bounds: RangeInclusive<u64>,
-    ) -> Result<Option<u64>, ScenarioError> {
+    pub(super) fn optional(&self, key: &str, bounds: RangeInclusive<u64>) -> Result<Option<u64>, Invalid> {
         match self.section.setting(key, bounds)? {
             None => Ok(None),
             Some(Setting::Fixed(number)) => Ok(Some(number)),
@@ -152,11 +150,11 @@ impl Reader<'_, '_> {
         key: &str,
         bounds: RangeInclusive<u64>,
         default: u64,
-    ) -> Result<u64, ScenarioError> {
+    ) -> Result<u64, Invalid> {
         Ok(self.optional(key, bounds)?.unwrap_or(default))
     }
 
-    pub(super) fn needed(&self, key: &str, bounds: RangeInclusive<u64>) -> Result<u64, ScenarioError> {
+    pub(super) fn needed(&self, key: &str, bounds: RangeInclusive<u64>) -> Result<u64, Invalid> {
         self.optional(key, bounds)?.ok_or_else(|| self.missing(key))
     }
 
@@ -164,21 +162,21 @@ impl Reader<'_, '_> {
         &self,
         key: &str,
         bounds: RangeInclusive<u64>,
-    ) -> Result<Option<(u64, u64)>, ScenarioError> {
+    ) -> Result<Option<(u64, u64)>, Invalid> {
         Ok(self.section.setting(key, bounds)?.map(|range| (range.low(), range.high())))
     }
 
-    pub(super) fn shards(&self, key: &str) -> Result<(u64, u64), ScenarioError> {
+    pub(super) fn shards(&self, key: &str) -> Result<(u64, u64), Invalid> {
         self.range(key, 0..=self.scope.cluster.shards - 1)?.ok_or_else(|| self.missing(key))
     }
 
     /// Reads a node count, which defaults to the size of a group.
-    pub(super) fn number_of_nodes(&self, key: &str) -> Result<u64, ScenarioError> {
+    pub(super) fn number_of_nodes(&self, key: &str) -> Result<u64, Invalid> {
         let all = self.scope.cluster.nodes;
         self.number(key, 1..=all, all)
     }
 
-    pub(super) fn chance(&self, key: &str) -> Result<f64, ScenarioError> {
+    pub(super) fn chance(&self, key: &str) -> Result<f64, Invalid> {
         match self.section.setting(key, 0.0..=1.0)? {
             None => Ok(1.0),
             Some(Setting::Fixed(chance)) => Ok(chance),
@@ -186,19 +184,18 @@ impl Reader<'_, '_> {
         }
     }
 
-    pub(super) fn loss(&self, key: &str) -> Result<Loss, ScenarioError> {
-        let words = [("crash", Loss::Crash), ("cut", Loss::Cut)];
-        self.section.word(key, &words)?.ok_or_else(|| self.missing(key))
+    pub(super) fn loss(&self, key: &str) -> Result<Loss, Invalid> {
+        self.section.get(key)?.ok_or_else(|| self.missing(key))
     }
 
-    pub(super) fn steps(&mut self, _key: &str) -> Result<Vec<Step>, ScenarioError> {
+    pub(super) fn steps(&mut self, _key: &str) -> Result<Vec<Step>, Invalid> {
         read_list(self.section, self.scope)
     }
 
     /// Reads the name that the step assigns to a node.
-    pub(super) fn new_name(&self, key: &str) -> Result<Option<String>, ScenarioError> {
-        let Some(name) = self.section.text(key)? else { return Ok(None) };
-        match Who::parse(name) {
+    pub(super) fn new_name(&self, key: &str) -> Result<Option<String>, Invalid> {
+        let Some(name) = self.optional_text(key)? else { return Ok(None) };
+        match Who::parse(&name) {
             Ok(Who::Named(name, 0)) => Ok(Some(name)),
             _ => {
                 Err(self.section.error(key, format!("`{name}` cannot be a name: small letters, as `first`")))
@@ -206,11 +203,11 @@ impl Reader<'_, '_> {
         }
     }
 
-    pub(super) fn needed_name(&self, key: &str) -> Result<String, ScenarioError> {
+    pub(super) fn needed_name(&self, key: &str) -> Result<String, Invalid> {
         self.new_name(key)?.ok_or_else(|| self.section.error(key, "missing: what is it called?"))
     }
 
-    fn who(&self, key: &str, text: &str) -> Result<Who, ScenarioError> {
+    fn who(&self, key: &str, text: &str) -> Result<Who, Invalid> {
         let who = Who::parse(text).map_err(|why| self.section.error(key, why))?;
         let cluster = &self.scope.cluster;
         let missing =
@@ -232,17 +229,17 @@ impl Reader<'_, '_> {
         }
     }
 
-    pub(super) fn nodes(&self, key: &str) -> Result<Vec<Who>, ScenarioError> {
+    pub(super) fn nodes(&self, key: &str) -> Result<Vec<Who>, Invalid> {
         let texts = self.section.texts(key)?.filter(|texts| !texts.is_empty());
-        texts.ok_or_else(|| self.missing(key))?.into_iter().map(|text| self.who(key, text)).collect()
+        texts.ok_or_else(|| self.missing(key))?.into_iter().map(|text| self.who(key, &text)).collect()
     }
 
-    pub(super) fn nodes_or_none(&self, key: &str) -> Result<Vec<Who>, ScenarioError> {
+    pub(super) fn nodes_or_none(&self, key: &str) -> Result<Vec<Who>, Invalid> {
         if self.section.has(key) { self.nodes(key) } else { Ok(Vec::new()) }
     }
 
     /// Reads a reference to exactly one node.
-    pub(super) fn node(&self, key: &str) -> Result<Who, ScenarioError> {
+    pub(super) fn node(&self, key: &str) -> Result<Who, Invalid> {
         let text = self.text(key)?;
         match self.who(key, &text)? {
             who @ (Who::All | Who::Place(_)) => {
@@ -253,7 +250,7 @@ impl Reader<'_, '_> {
     }
 
     /// Reads the node that a `pick` excludes.
-    pub(super) fn optional_node(&self, key: &str) -> Result<Option<Who>, ScenarioError> {
+    pub(super) fn optional_node(&self, key: &str) -> Result<Option<Who>, Invalid> {
         if !self.section.has(key) {
             return Ok(None);
         }
@@ -264,8 +261,8 @@ impl Reader<'_, '_> {
     }
 
     /// Reads the name of a script client. The default is `client`, which can reach all nodes.
-    pub(super) fn client(&self, key: &str) -> Result<String, ScenarioError> {
-        match self.section.text(key)? {
+    pub(super) fn client(&self, key: &str) -> Result<String, Invalid> {
+        match self.optional_text(key)?.as_deref() {
             None => Ok("client".to_owned()),
             Some(name) if self.scope.clients.contains(name) => Ok(name.to_owned()),
             Some(name) => {
@@ -276,7 +273,7 @@ impl Reader<'_, '_> {
     }
 
     /// Reads lists of commands, each written like `join g100; leave g101`.
-    pub(super) fn operators_commands(&self, key: &str) -> Result<Vec<Vec<CommandKind>>, ScenarioError> {
+    pub(super) fn operators_commands(&self, key: &str) -> Result<Vec<Vec<CommandKind>>, Invalid> {
         let texts = self.section.texts(key)?.filter(|texts| !texts.is_empty());
         let one = |text: &str| {
             let malformed = || {
@@ -286,11 +283,11 @@ impl Reader<'_, '_> {
             };
             CommandKind::parse(text.trim()).ok_or_else(malformed)
         };
-        let list = |text: &str| text.split(';').map(one).collect();
+        let list = |text: String| text.split(';').map(one).collect();
         texts.ok_or_else(|| self.missing(key))?.into_iter().map(list).collect()
     }
 
-    pub(super) fn spread(&self, key: &str) -> Result<Spread, ScenarioError> {
+    pub(super) fn spread(&self, key: &str) -> Result<Spread, Invalid> {
         let of = if self.section.has("of") { Some(self.group("of")?) } else { None };
         let by_shard = self.flag(key)?;
         if of.is_some() && !by_shard {
@@ -302,19 +299,19 @@ impl Reader<'_, '_> {
         Ok(Spread { by_shard, of })
     }
 
-    fn group_of(&self, key: &str, text: &str) -> Result<GroupId, ScenarioError> {
+    fn group_of(&self, key: &str, text: &str) -> Result<GroupId, Invalid> {
         let malformed = || self.section.error(key, format!("`{text}` is no group; expected g100"));
         places::parse_group(text).ok_or_else(malformed)
     }
 
-    pub(super) fn group(&self, key: &str) -> Result<GroupId, ScenarioError> {
+    pub(super) fn group(&self, key: &str) -> Result<GroupId, Invalid> {
         let text = self.text(key)?;
         self.group_of(key, &text)
     }
 
-    pub(super) fn groups(&self, key: &str) -> Result<BTreeSet<GroupId>, ScenarioError> {
+    pub(super) fn groups(&self, key: &str) -> Result<BTreeSet<GroupId>, Invalid> {
         let texts = self.section.texts(key)?.ok_or_else(|| self.missing(key))?;
-        texts.into_iter().map(|text| self.group_of(key, text)).collect()
+        texts.into_iter().map(|text| self.group_of(key, &text)).collect()
     }
 }
 

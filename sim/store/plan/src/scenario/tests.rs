@@ -180,7 +180,7 @@ fn errors_name_file_line_column_and_key_and_what_would_be_right() {
         ("nodes = 3\n".to_owned(), "s.toml:1:1: nodes: unknown key `nodes`; it is a key of [cluster]"),
         (
             "[cluster]\nthink_ms = 3\n".to_owned(),
-            "s.toml:2:1: cluster.think_ms: unknown key `think_ms`; it is a key of [workload] and [operators]",
+            "s.toml:2:1: cluster.think_ms: unknown key `think_ms`; it is a key of [operators] and [workload]",
         ),
         (
             "[cluster]\nelection_timeout_ms = \"0.3 s\"\n".to_owned(),

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use eraft_base::limits::Limit;
 use eraft_env::buggify::Point;
 use eraft_env::random::{Draw, Draws};
+use eraft_sim_pure::oracles::RESOURCE_IDLE;
 use toml::{Table, Value};
 
 use super::buggify::OF_PARKING;
-use super::oracles::RESOURCE_IDLE;
 use super::{ActionKind, Cluster, Heal, Override, RandomFault, Scenario};
 use crate::schedule::{Configuration, Plan};
 

@@ -11,6 +11,4 @@ pub use eraft_testbed_core::timeline::{
     Flight, Happening, STATE_NUMBERS, Sample, Scene, Span, Stage, lexicon,
 };
 
-#[doc(inline)]
-pub use eraft_sim_pure::timeline::command;
 pub use eraft_sim_pure::timeline::replicas::replicas_of;

@@ -12,7 +12,7 @@ pub(super) const SCRIPTED: &str = "scripted#";
 /// Faults of one kind in one run, at most.
 const FAULTS_PER_KIND_MAX: u64 = 10_000;
 
-// The ordinals of the draws that all actions have. The catalogues use the other numbers up to 15 for parameters.
+// The ordinals of the random choices that all actions have. The catalogues use the other numbers up to 15 for parameters.
 const ARRIVAL: u64 = 0;
 const TARGET: u64 = 1;
 const DURATION: u64 = 2;

@@ -149,6 +149,24 @@ pub struct Plan {
     pub steps: Vec<Step>,
 }
 
+/// The operations are most of a plan. Its other parts have fractions, and are hashed as JSON.
+impl std::hash::Hash for Plan {
+    fn hash<H: std::hash::Hasher>(&self, hasher: &mut H) {
+        let Self {
+            configuration,
+            kinds,
+            faults,
+            operations,
+            liveness_operations,
+            commands,
+            liveness_commands,
+            steps,
+        } = self;
+        let others = serde_json::to_vec(&(configuration, kinds, faults, commands, liveness_commands, steps));
+        (operations, liveness_operations, others.unwrap_or_default()).hash(hasher);
+    }
+}
+
 impl Plan {
     /// The plan of `seed`.
     pub fn new(scenario: &Scenario, seed: u64) -> Self {
@@ -192,6 +210,15 @@ impl Plan {
         };
         plan.make_compatible(swarm.draw("heal all", 0, 0).chance(0.5));
         plan
+    }
+
+    /// Whether it has an action of this kind.
+    pub fn has(&self, kind: ActionKind) -> bool {
+        self.faults.iter().any(|fault| fault.kind() == kind)
+    }
+
+    pub fn checks(&self, oracle: &str) -> bool {
+        self.configuration.checks.iter().any(|id| id == oracle)
     }
 
     /// The oracles of [`Plan::must_judge`] that were never exercised; `judged` has their counts.

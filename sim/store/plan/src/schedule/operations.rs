@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::scenario::Workload;
 
 /// What an operation does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum OperationKind {
     Get,
     Put,
@@ -31,7 +31,7 @@ impl OperationKind {
 }
 
 /// One operation of a client; written `put k7 after 12ms`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct Operation {
     /// What.

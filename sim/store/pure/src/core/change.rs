@@ -8,7 +8,7 @@ use eraft_raft::{Input, MemberRecord, Membership};
 
 use super::dice::Dice;
 use super::world::RaftWorld;
-use crate::diagnosis::Violation;
+use crate::oracles::Violation;
 
 /// What an operator wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,10 +7,11 @@
 use eraft_base::types::{Index, NodeId};
 use eraft_raft::{Flow, Progress, Raft, Role, Timer};
 
-use super::words;
 use super::world::RaftWorld;
-use crate::diagnosis::{Statement, Violation};
+use crate::diagnosis::Statement;
+use crate::oracles::Violation;
 use crate::statement;
+use crate::words;
 
 /// Within this many rounds a leader must have committed a new entry, and every member must have applied it.
 const ROUNDS_MAX: usize = 200;

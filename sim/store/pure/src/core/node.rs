@@ -12,7 +12,7 @@ use eraft_raft::{
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::invariants::chain::hash_entry;
+use crate::oracles::chain::hash_entry;
 
 /// The state of the hashing state machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

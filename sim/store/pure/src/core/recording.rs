@@ -6,8 +6,8 @@ use eraft_raft::{Effect, Input, Membership, Raft, Timer};
 use super::replay::Recorder;
 use super::steps::{Action, Event};
 use super::story::{self, Label, Story};
-use super::words;
 use super::world::{Packet, RaftWorld};
+use crate::words;
 
 /// The additional state of a run that is recorded or replayed.
 #[derive(Default)]
@@ -94,7 +94,7 @@ impl Recording {
         story.raft(raft.id(), input, effects, raft);
         for effect in effects {
             if let Effect::Send { to, message, after: None } = effect {
-                story.send(words::message(raft.id(), *to, message));
+                story.send(Label::of_message(raft.id(), *to, message));
             }
         }
     }
@@ -102,7 +102,7 @@ impl Recording {
 
 fn label(packet: &Packet) -> Label {
     let (from, to, text) = match packet {
-        Packet::Message { from, to, message, .. } => return words::message(*from, *to, message),
+        Packet::Message { from, to, message, .. } => return Label::of_message(*from, *to, message),
         Packet::Offer { from, to, state } => {
             (from.node, *to, format!("the offer of snapshot {}", words::position(state.applied)))
         }
@@ -124,7 +124,7 @@ fn narrate(story: &mut Story, number: u64, action: &Action, message: Option<Labe
     match (action, message) {
         (Action::Node { id, event }, _) => narrate_event(story, number, *id, event),
         (Action::Deliver, Some(message)) => {
-            story.step_numbered(Some(number), &message.to, words::delivery(&message));
+            story.step_numbered(Some(number), &message.to, message.delivery());
             story.receive(&message);
         }
         (Action::Break, Some(Label { from, to, text, .. })) => {

@@ -11,7 +11,7 @@ use super::node::{Disk, Node};
 use super::steps::Event;
 use super::world::{Packet, RaftWorld};
 use crate::assumptions::Quorums;
-use crate::diagnosis::Violation;
+use crate::oracles::Violation;
 
 impl Packet {
     /// Whether the packet belongs to a snapshot stream whose receiver is `node`.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::quiet;
 use super::seeds::panic_violation;
 use super::story::Story;
-use crate::diagnosis::Violation;
+use crate::oracles::Violation;
 
 /// One step of a counterexample.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

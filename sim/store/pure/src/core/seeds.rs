@@ -11,7 +11,7 @@ use eraft_base::mutants::Mutants;
 use super::quiet;
 use super::{CoreViolation, Options, VACUITY_SEEDS_MIN, Verdict};
 use crate::cpu::thread_core_seconds;
-use crate::diagnosis::Violation;
+use crate::oracles::Violation;
 use crate::scope::Scope;
 use crate::watchdog::{self, Watch};
 

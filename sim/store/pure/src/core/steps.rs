@@ -12,11 +12,10 @@ use super::dice::Dice;
 use super::replay::{self, Driven, Matching, Network, Recorder, Replayed, Route, Step, violation_of};
 use super::story::Story;
 use super::swarm::{Swarm, first_store};
-use super::words;
 use super::world::{Packet, RaftWorld};
-use crate::diagnosis::Violation;
-use crate::invariants::Suite;
+use crate::oracles::{Suite, Violation};
 use crate::scope::Scope;
+use crate::words;
 
 /// The maximum number of nodes in a counterexample.
 const NODES_MAX: u64 = 16;

@@ -8,7 +8,7 @@ use eraft_base::types::NodeId;
 use eraft_machine::view::Batch;
 use eraft_raft::{Effect, Input, Raft};
 
-use super::words;
+use crate::words;
 
 /// The width of one step in the timeline, in microseconds.
 const STEP_MICROS: u64 = 1000;
@@ -101,6 +101,18 @@ pub struct Label {
     pub kind: &'static str,
     /// The content.
     pub text: String,
+}
+
+impl Label {
+    pub(crate) fn of_message(from: NodeId, to: NodeId, message: &eraft_raft::Message) -> Self {
+        let (kind, text) = words::kind_and_text(message);
+        Self { from: from.to_string(), to: to.to_string(), kind, text }
+    }
+
+    /// The sentence for the delivery of the message.
+    pub(crate) fn delivery(&self) -> String {
+        format!("{} receives {} from {}", self.to, self.text, self.from)
+    }
 }
 
 /// A message that was sent.

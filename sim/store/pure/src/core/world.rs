@@ -17,8 +17,7 @@ use super::recording::Recording;
 use super::steps::{self, Event};
 use super::swarm::{Action, Swarm, first_store};
 use crate::assumptions::{CLOCK_DRIFT_MAX, Quorums};
-use crate::diagnosis::Violation;
-use crate::invariants::{Kind, Suite};
+use crate::oracles::{Kind, RAFT_PREMISES, Suite, Violation};
 use crate::scope::Scope;
 
 /// The maximum number of packets in flight. Beyond it, random packets are dropped.
@@ -95,7 +94,7 @@ impl RaftWorld {
         Self {
             nodes: (1..=swarm.nodes as u64).map(node).collect(),
             packets: VecDeque::with_capacity(PACKETS_MAX + 16),
-            suite: suite.extended(super::premises::Premises::default()),
+            suite: suite.extended(RAFT_PREMISES, super::premises::Premises::default()),
             stats: Stats::default(),
             side: vec![false; swarm.nodes],
             swarm,

@@ -8,13 +8,11 @@ mod mention;
 pub mod report;
 #[cfg(test)]
 mod tests;
-pub mod violation;
 pub(crate) mod words;
 
 use serde::{Deserialize, Serialize};
 
 pub use mention::{At, Client, Key, Mention, Value};
-pub use violation::Violation;
 
 /// Formats a [`Statement`]. The arguments are `name` or `name = value`, and implement [`Mention`].
 ///
@@ -125,8 +123,8 @@ impl Diagnosis {
 /// A description of a violation, or a part of one, with the values that it mentions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Statement {
-    text: String,
-    diagnosis: Box<Diagnosis>,
+    pub(crate) text: String,
+    pub(crate) diagnosis: Box<Diagnosis>,
 }
 
 impl Statement {

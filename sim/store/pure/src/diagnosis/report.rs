@@ -16,7 +16,7 @@ pub fn lines(diagnosis: &Diagnosis) -> Vec<(&'static str, String)> {
 
 #[cfg(test)]
 mod tests {
-    use crate::diagnosis::Violation;
+    use crate::oracles::Violation;
     use crate::statement;
     use eraft_base::types::{NodeId, Term};
 

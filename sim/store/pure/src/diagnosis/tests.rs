@@ -2,6 +2,7 @@ use eraft_base::types::{GroupId, Index, NodeId, ShardId, Term};
 use eraft_raft::Position;
 
 use super::*;
+use crate::oracles::Violation;
 use crate::statement;
 
 #[test]

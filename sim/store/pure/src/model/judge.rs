@@ -14,11 +14,11 @@ use super::shared::Shared;
 use super::state::State;
 use crate::assumptions::{Decision, Quorums};
 use crate::core::node::Node;
-use crate::core::words;
 use crate::diagnosis::Statement;
-use crate::invariants::adjacent_majorities;
-use crate::invariants::chain::hash_entry;
+use crate::oracles::adjacent_majorities;
+use crate::oracles::chain::hash_entry;
 use crate::statement;
+use crate::words;
 
 /// Whether a state is free of one kind of violation.
 type Holds = fn(&Group, &State) -> bool;

@@ -15,7 +15,7 @@ use crate::core::quiet;
 use crate::core::replay::{Replayed, Step};
 use crate::core::seeds::{PANIC, panic_violation};
 use crate::core::story::Story;
-use crate::diagnosis::Violation;
+use crate::oracles::Violation;
 use crate::scope::Scope;
 
 /// Describes a model's executions for people. The defaults put every action into a single lane.

@@ -8,15 +8,15 @@ use super::group::Group;
 use super::state::{Action, Event, Fate, Packet, State};
 use super::steps::Narrate;
 use crate::core::story::{self, Label, Story};
-use crate::core::words;
 use crate::diagnosis::words::count;
+use crate::words;
 
 fn node_lanes(nodes: u64) -> Vec<String> {
     (1..=nodes).map(|node| NodeId(node).to_string()).collect()
 }
 
 fn label(packet: &Packet) -> Label {
-    words::message(packet.from, packet.to, &packet.message)
+    Label::of_message(packet.from, packet.to, &packet.message)
 }
 
 impl Narrate for Group {
@@ -30,7 +30,7 @@ impl Narrate for Group {
         let node = action.node;
         let delivered = if let Event::Deliver(packet) = &action.event { Some(label(packet)) } else { None };
         let event = match &delivered {
-            Some(label) => words::delivery(label),
+            Some(label) => label.delivery(),
             None if action.event == Event::Change => {
                 let to = words::members(&self.wanted());
                 format!("an operator asks {node} to change the membership to {to}")
@@ -85,7 +85,7 @@ impl Narrate for Beginning {
         };
         let (node, text) = match *action {
             Ask(asker, asked) => (asker, format!("{asker} polls {asked} for its group, and {asked} replies")),
-            Hear(asker, asked) => (asker, words::delivery(&reply(asker, asked))),
+            Hear(asker, asked) => (asker, reply(asker, asked).delivery()),
             Lose(asker, asked) => (asker, format!("the reply from {asked} to {asker} is lost")),
             Found(node) => (node, format!("{node} bootstraps a new group")),
             Restart(node) => (node, format!("{node} restarts")),

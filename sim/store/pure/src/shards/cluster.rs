@@ -23,8 +23,8 @@ use super::placement;
 use super::premises::controllers::Retention;
 use super::premises::migration::{Applied, ClusterView};
 use super::words::{self, CONTROLLER, blame_group, configs, with_copies};
-use crate::invariants::configs::oracle_of_invalid_config;
 use crate::oracles::SHARD_PREMISES;
+use crate::oracles::configs::oracle_of_invalid_config;
 use crate::scope::Scope;
 use crate::statement;
 

@@ -19,7 +19,7 @@ use eraft_machine::shardkv::{Held, ShardState};
 use super::Broken;
 use super::group::{Group, is_served, is_whole};
 use super::words::{self, configs, with_copies};
-use crate::invariants::shards::is_journal;
+use crate::oracles::shards::is_journal;
 use crate::statement;
 
 /// A group, with its most recently observed state.

@@ -39,7 +39,8 @@ pub use stats::Stats;
 
 use crate::core::seeds::{self, Searched};
 use crate::core::{CoreViolation, Options, Verdict};
-use crate::diagnosis::{Statement, Violation};
+use crate::diagnosis::Statement;
+use crate::oracles::Violation;
 use crate::scope::Scope;
 use world::ShardWorld;
 

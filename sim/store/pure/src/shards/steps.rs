@@ -16,7 +16,7 @@ use super::{story, violation};
 use crate::core::dice::Dice;
 use crate::core::quiet;
 use crate::core::replay::{self, Driven, Matching, Network, Recorder, Replayed, Route, Step, violation_of};
-use crate::diagnosis::Violation;
+use crate::oracles::Violation;
 use crate::scope::Scope;
 
 /// The maximum number of groups, shards and clients in a counterexample.

@@ -4,10 +4,10 @@ use eraft_events::Event;
 use eraft_raft::{Body, Effect, Input, Payload, Position, Raft, Role};
 use eraft_testbed_core::timeline::{STATE_NUMBERS, Scene, Span};
 
-use super::command;
-use super::replicas::{Recorder, payload_words};
+use super::replicas::Recorder;
 use crate::diagnosis::{Diagnosis, Mention as _};
 use crate::places::{self, Place};
+use crate::words::command;
 
 /// The place of the role and of the commit index among a state's numbers.
 const ROLE: usize = 2;
@@ -33,7 +33,7 @@ pub fn event(scene: &mut Scene, at: u64, lane: &str, event: &Event<'_>) {
         Event::Stepped { input, effects, raft } => step(scene, at, lane, *input, effects, raft),
         Event::Applied { entry, .. } => {
             let place = place_of(lane);
-            let what = payload_words(&entry.payload, |bytes| command::words(place, bytes));
+            let what = command::of_payload(&entry.payload, |bytes| command::words(place, bytes));
             let text = format!("applied {}@{} {what}", entry.index.0, entry.term.0);
             scene.happened(at, lane, "applied", &text, entry.term.0, (entry.index.0, entry.index.0));
             match &entry.payload {

@@ -2,18 +2,18 @@
 
 use crate::diagnosis::{Diagnosis, Mention, Value};
 use bytes::Bytes;
-use eraft_base::types::{Index, NodeId};
+use eraft_base::types::Index;
 use eraft_events::Event;
 use eraft_machine::shardkv::{ShardState, data_of_key, shard_of_tenures_key};
 use eraft_machine::view::Batch;
 use eraft_messages::shardkv::tenure::{Next, Stage};
 use eraft_messages::{ctrler, shardkv};
-use eraft_raft::{Effect, Payload, Raft, Role};
+use eraft_raft::{Effect, Raft, Role};
 use prost::Message as _;
 
-use super::command;
 use crate::places::{self, Place};
 use crate::reference::client_key;
+use crate::words::command;
 use eraft_testbed_core::timeline::{Cell, Replicas};
 
 /// The key of the config number that a group has adopted, and the prefix of the controllers' configs.
@@ -117,7 +117,7 @@ impl<'a> Recorder<'a> {
             if index < written.0 && index <= last_before && self.number(&Cell::Entry(index)) == entry.term.0 {
                 break;
             }
-            self.set(Cell::Entry(index), entry.term.0, &payload_words(&entry.payload, &words));
+            self.set(Cell::Entry(index), entry.term.0, &command::of_payload(&entry.payload, &words));
         }
         self.set(Cell::Compacted, log.base().index.0, "");
         self.set(Cell::Last, log.last().index.0, "");
@@ -167,19 +167,6 @@ impl<'a> Recorder<'a> {
 /// The key as text. Invalid UTF-8 is escaped, so that different keys keep different names.
 fn key_name(key: &[u8]) -> String {
     std::str::from_utf8(key).map_or_else(|_| key.escape_ascii().to_string(), str::to_owned)
-}
-
-/// Describes an entry's payload. `words` describes a command.
-pub(super) fn payload_words(payload: &Payload, words: impl Fn(&Bytes) -> String) -> String {
-    match payload {
-        Payload::Command(bytes) => words(bytes),
-        Payload::Noop => "no-op".to_owned(),
-        Payload::Membership(members) => {
-            let [voters, outgoing, learners] = [&members.voters, &members.outgoing, &members.learners]
-                .map(|nodes| nodes.iter().map(|NodeId(id)| *id).collect::<Vec<_>>());
-            command::members(&voters, &outgoing, &learners)
-        }
-    }
 }
 
 fn state_of(tenure: &shardkv::Tenure) -> ShardState {

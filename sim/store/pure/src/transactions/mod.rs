@@ -18,7 +18,7 @@ use eraft_base::mutants::Mutants;
 use crate::core::dice::Dice;
 use crate::core::replay::{self, Replayed, violation_of};
 use crate::core::{Options, quiet, seeds};
-use crate::diagnosis::Violation;
+use crate::oracles::Violation;
 use crate::scope::Scope;
 use crate::shards::Broken;
 use crate::shards::violation;

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::diagnosis::Violation;
+use crate::oracles::Violation;
 #[cfg(target_os = "linux")]
 use linux as system;
 use runaway::Runaway;

@@ -1,6 +1,6 @@
 //! The record of a run that has ended its process, and the violation that it stands for.
 
-use crate::diagnosis::Violation;
+use crate::oracles::Violation;
 
 /// The oracle that reports an endless loop.
 pub const STUCK: &str = "sim.stuck";

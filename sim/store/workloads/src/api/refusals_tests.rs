@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use eraft_proto::kv::{Delete, Put};
 use eraft_sim_oracles::observer::Watcher;
-use eraft_sim_plan::scenario::Cluster;
+use eraft_sim_plan::scenario::Scenario;
 use eraft_sim_plan::scenario::places::Place;
+use eraft_sim_plan::schedule::Plan;
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_testbed_core::trace::Recorder;
 
@@ -13,10 +14,10 @@ use super::*;
 
 /// Returns the observer of a group of three nodes.
 fn watcher() -> Arc<Watcher> {
-    let cluster = Cluster { nodes: 3, ..Cluster::default() };
+    let plan = Plan::new(&Scenario::parse("s.toml", "checks.oracles = 'kv.model'").unwrap(), 0);
     madsim::runtime::Runtime::new().block_on(async move {
-        let watcher = Watcher::new(Recorder::new(None), &cluster, &[], None);
-        watcher.track_calls(&cluster, Default::default());
+        let watcher = Watcher::new(Recorder::new(None), &plan, Default::default(), None);
+        watcher.track_calls(&plan.configuration.cluster, Default::default());
         watcher
     })
 }

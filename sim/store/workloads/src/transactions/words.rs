@@ -3,10 +3,10 @@
 use eraft_client::ErrorCode;
 use eraft_machine::txn::keys_of;
 use eraft_sim_oracles::observer::wording;
-use eraft_sim_plan::scene::command::transaction_words;
 use eraft_sim_pure::diagnosis::{Key, Statement, Value};
 use eraft_sim_pure::reference::transaction::KeyState;
 use eraft_sim_pure::statement;
+use eraft_sim_pure::words::command::transaction_words;
 
 use super::{Call, Outcome};
 

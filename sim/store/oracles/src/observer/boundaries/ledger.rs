@@ -13,7 +13,7 @@ use eraft_proto::kv::{self, command, mutation};
 use eraft_proto::txn::Step;
 use eraft_raft::Entry;
 use eraft_sim_plan::scenario::places::Place;
-use eraft_sim_pure::invariants::shards::DataKey;
+use eraft_sim_pure::oracles::shards::DataKey;
 
 use crate::observer::health::command_in;
 

@@ -6,7 +6,7 @@ use eraft_proto::kv::done;
 use eraft_proto::shardkv::{self as pb, command::Operation, pulled::What};
 use eraft_raft::{Entry, Payload};
 use eraft_sim_plan::scenario::places::Place;
-use eraft_sim_pure::invariants::shards::{is_deleting, is_here, is_leaving};
+use eraft_sim_pure::oracles::shards::{is_deleting, is_here, is_leaving};
 use eraft_sim_pure::statement;
 use prost::Message as _;
 

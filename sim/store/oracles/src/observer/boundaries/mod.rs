@@ -25,13 +25,15 @@ use eraft_proto::kv::{self, Lookup, Reply, Request, done, lookup, reply, request
 use eraft_proto::txn::Form;
 use eraft_raft::Entry;
 use eraft_sim_plan::scenario::places::Place;
-use eraft_sim_pure::diagnosis::{Statement, Violation};
+use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::exemptions::Exemption;
-use eraft_sim_pure::invariants::shards::Known;
-use eraft_sim_pure::oracles::BOUNDARY_PREMISES;
+use eraft_sim_pure::oracles::configs::Configs;
+use eraft_sim_pure::oracles::shards::{Known, Shards};
+use eraft_sim_pure::oracles::{BOUNDARY_PREMISES, Violation};
 use eraft_sim_pure::statement;
 
-use super::{State, Watcher, wording};
+use super::monitor::{Counts, Monitor, Notice, Run, count};
+use super::{Watcher, wording};
 use effects::Drivers;
 use ledger::{Executed, KeyLedger, Moment};
 use reads::{ChangeCursors, Read};
@@ -89,16 +91,11 @@ pub(super) struct Boundaries {
     cursors: ChangeCursors,
     /// Set once the simulator has destroyed data on purpose. The ledger then no longer describes the cluster.
     is_over: bool,
-    pub judged: u64,
+    judged: u64,
 }
 
-impl Boundaries {
-    pub(super) fn observe(
-        &mut self,
-        node: NodeId,
-        event: &Event<'_>,
-        groups: &Groups,
-    ) -> Result<(), Violation> {
+impl Monitor for Boundaries {
+    fn observe(&mut self, run: &Run<'_>, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
         if self.is_over {
             return Ok(());
         }
@@ -108,12 +105,32 @@ impl Boundaries {
                 Ok(())
             }
             Event::Stepped { input: Some(input), effects, .. } => self.drivers.stepped(node, input, effects),
-            Event::Applied { entry, batch, .. } => self.applied(Place::of(node), entry, batch, groups),
+            Event::Applied { entry, batch, .. } => {
+                self.applied(Place::of(node), entry, batch, run.earlier::<Shards>().groups())
+            }
             _ => Ok(()),
         };
         ruling.map_err(|broken| broken.by(Party::Node(node)))
     }
 
+    fn notice(&mut self, _: &Run<'_>, notice: Notice<'_>) -> Result<(), Violation> {
+        if let Notice::StateIsBad(_)
+        | Notice::Recovered(_)
+        | Notice::Lost { .. }
+        | Notice::ConfigsReplayed(..) = notice
+        {
+            Exemption::ShardPremises.apply();
+            self.is_over = true;
+        }
+        Ok(())
+    }
+
+    fn counts(&self) -> Counts {
+        count(BOUNDARY_PREMISES, self.judged)
+    }
+}
+
+impl Boundaries {
     /// Checks an entry if no other replica has applied it yet.
     fn applied(&mut self, place: Place, entry: &Entry, batch: &Batch, groups: &Groups) -> Ruling {
         if !self.ledger.advance(place, entry.index) {
@@ -217,27 +234,17 @@ impl Boundaries {
     }
 }
 
-impl State {
-    /// Ends the checks, because a state was corrupted or entries were lost.
-    pub(super) fn end_boundaries(&mut self) {
-        if let Some(boundaries) = &mut self.boundaries {
-            Exemption::ShardPremises.apply();
-            boundaries.is_over = true;
-        }
-    }
-
-    /// Whether `node` runs a replica whose events the oracles see.
-    fn is_member(&self, node: NodeId) -> bool {
-        self.views.get(&node).is_some_and(|view| view.is_up)
-    }
+/// Whether `node` runs a replica whose events the oracles see.
+fn is_member(run: &Run<'_>, node: NodeId) -> bool {
+    run.views.get(&node).is_some_and(|view| view.is_up)
 }
 
 impl Watcher {
     /// Checks a claim of `party`. `stored` returns the last entry in the durable log store of a node, or 0.
     pub fn claimed(&self, party: Party, claim: Claim<'_>, stored: &dyn Fn(NodeId) -> Index) {
-        self.check_boundary(party, |boundaries, state| match (party, claim) {
+        self.check_boundary(party, |boundaries, run| match (party, claim) {
             (_, Claim::Concluded { .. }) => boundaries.claimed(party, claim, stored),
-            (Party::Node(node), _) if !state.is_member(node) => Ok(()),
+            (Party::Node(node), _) if !is_member(run, node) => Ok(()),
             _ => boundaries.claimed(party, claim, stored),
         });
     }
@@ -245,36 +252,35 @@ impl Watcher {
     /// Checks a `request` that has arrived at `node`, and returns the check of its reply.
     pub fn receipt(self: &Arc<Self>, node: NodeId, request: &Request) -> Receipt {
         let mut arrival = None;
-        self.check_boundary(Party::Node(node), |boundaries, state| {
+        self.check_boundary(Party::Node(node), |boundaries, run| {
             let Some(operation) = request.operation.clone() else { return Ok(()) };
             let shard = match Place::of(node) {
                 Place::Alone => Some(0),
                 Place::Group(_) => request.shard,
                 Place::Ctrlers => None,
             };
-            let latest_config = state.configs.latest().map_or(ConfigNum(0), |config| config.num);
-            let is_member = state.is_member(node);
+            let latest_config = run.earlier::<Configs>().latest().map_or(ConfigNum(0), |config| config.num);
+            let is_member = is_member(run, node);
             let at = boundaries.ledger.now();
             let arrival = arrival.insert(Arrival { node, operation, shard, at, latest_config, is_member });
-            boundaries.arrived(arrival, state.shards.groups())
+            boundaries.arrived(arrival, run.earlier::<Shards>().groups())
         });
         let Some(arrival) = arrival else { return Receipt::default() };
         let watcher = self.clone();
         Receipt::new(move |reply| {
-            watcher.check_boundary(Party::Node(node), |boundaries, state| {
-                let applied = state.views.get(&node).map_or(Index(0), |view| view.applied);
-                boundaries.answered(&arrival, reply, applied, state.shards.groups())
+            watcher.check_boundary(Party::Node(node), |boundaries, run| {
+                let applied = run.views.get(&node).map_or(Index(0), |view| view.applied);
+                boundaries.answered(&arrival, reply, applied, run.earlier::<Shards>().groups())
             });
         })
     }
 
     /// Applies `rule` to an action of `party`, if the run checks boundaries.
-    fn check_boundary(&self, party: Party, rule: impl FnOnce(&mut Boundaries, &State) -> Ruling) {
+    fn check_boundary(&self, party: Party, rule: impl FnOnce(&mut Boundaries, &Run<'_>) -> Ruling) {
         let mut state = self.lock();
         let is_open = state.violation.is_none() && !state.is_closed;
-        let Some(mut boundaries) = state.boundaries.take_if(|it| is_open && !it.is_over) else { return };
-        let ruling = rule(&mut boundaries, &state);
-        state.boundaries = Some(boundaries);
+        let Some((boundaries, run)) = state.consult::<Boundaries>(self.time.elapsed()) else { return };
+        let ruling = if is_open && !boundaries.is_over { rule(boundaries, &run) } else { Ok(()) };
         drop(state);
         if let Err(broken) = ruling {
             self.report(broken.by(party));

@@ -15,14 +15,14 @@ use eraft_proto::kv::{Limits, RefusedReason, WriteKind, command};
 use eraft_raft::{Entry, Input, Timer};
 use eraft_sim_plan::scenario::Cluster;
 use eraft_sim_plan::scenario::places::{self, Place};
-use eraft_sim_pure::diagnosis::Violation;
 use eraft_sim_pure::exemptions::Exemption;
-use eraft_sim_pure::oracles::{API_REFUSAL, API_WRITE};
+use eraft_sim_pure::oracles::{API_REFUSAL, API_WRITE, KV_MODEL, Violation};
 use eraft_sim_pure::reference::{Changes, Reply};
 use eraft_sim_pure::statement;
 
 use super::Watcher;
-use super::reference::{Applied, Served, Sizes};
+use super::monitor::{Counts, Monitor, Notice, Run, count};
+use super::reference::{Applied, Reference, Served, Sizes};
 use crate::observer::wording;
 use quota::Quota;
 use versions::Versions;
@@ -274,40 +274,59 @@ pub fn grows(operation: &Operation) -> bool {
 impl Watcher {
     /// Starts the record for API clients. Call this before the nodes start.
     pub fn track_calls(&self, cluster: &Cluster, limits: [Limits; 2]) {
-        let mut state = self.lock();
-        state.calls = Some(Calls::new(cluster, limits));
-        state.reference.get_or_insert_default();
+        self.lock().monitor_mut::<Modelled>().calls = Some(Calls::new(cluster, limits));
     }
 
     /// Runs `access` on the record for API clients.
     pub fn calls<T>(&self, access: impl FnOnce(&mut Calls) -> T) -> T {
-        access(self.lock().calls.as_mut().expect("calls are tracked"))
+        access(self.lock().monitor_mut::<Modelled>().calls.as_mut().expect("calls are tracked"))
     }
 
     /// Records that the nodes of a group are low on disk space from now on, or that their leader has noticed the end of that.
     pub fn set_low_on_space(&self, is_low: bool) {
-        let Some(calls) = &mut self.lock().calls else { return };
+        let mut state = self.lock();
+        let Some(Modelled { calls: Some(calls), .. }) = state.monitors.get_mut() else { return };
         calls.quota.set_low_on_space(is_low, calls.now);
     }
 
     /// Records whether the machine of `node` serves another group or cluster from now on.
     pub fn set_foreign(&self, node: NodeId, is_foreign: bool) {
-        let Some(calls) = &mut self.lock().calls else { return };
+        let mut state = self.lock();
+        let Some(Modelled { calls: Some(calls), .. }) = state.monitors.get_mut() else { return };
         let until = calls.foreign_until.entry(node).or_default();
         *until = if is_foreign { Moment::MAX } else { calls.now.min(*until) };
     }
 }
 
-impl super::State {
-    /// Checks `event` against the reference model, and records it for API clients.
-    pub(super) fn check_reference(&mut self, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
-        let Some(reference) = &mut self.reference else { return Ok(()) };
-        // The calls cannot be checked without the model, so its violation ends the run even if the scenario skips it.
-        let applied = reference.observe(node, event)?;
-        match self.calls.as_mut().map(|calls| calls.observe(node, event, applied)) {
-            Some(Err(violation)) if self.checks.contains(&violation.oracle) => Err(violation),
-            _ => Ok(()),
+/// The model of `kv.model`, with the record for API clients in a run that has them.
+#[derive(Default)]
+pub(super) struct Modelled {
+    reference: Reference,
+    calls: Option<Calls>,
+}
+
+impl Monitor for Modelled {
+    fn observe(&mut self, run: &Run<'_>, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
+        let applied = self.reference.observe(node, event)?;
+        self.calls.as_mut().map_or(Ok(()), |calls| run.if_checked(calls.observe(node, event, applied)))
+    }
+
+    fn notice(&mut self, _: &Run<'_>, notice: Notice<'_>) -> Result<(), Violation> {
+        match notice {
+            Notice::StateIsBad(node) => self.reference.state_is_bad(node),
+            Notice::Lost { loss, undo, replica_hash } => self.reference.rewind(loss, undo, replica_hash),
+            _ => {}
         }
+        Ok(())
+    }
+
+    fn counts(&self) -> Counts {
+        count(KV_MODEL, self.reference.judged)
+    }
+
+    /// The calls cannot be checked without the model.
+    fn is_binding(&self) -> bool {
+        true
     }
 }
 

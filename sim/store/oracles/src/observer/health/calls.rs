@@ -7,14 +7,19 @@ use eraft_base::types::{NodeId, ShardId};
 use eraft_client::Outcome;
 use eraft_env::link::Party;
 use eraft_machine::kv::change_hash;
+use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::allowances::Allowance;
-use eraft_sim_pure::diagnosis::{Key, Violation};
+use eraft_sim_pure::diagnosis::Key;
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::oracles::configs::Configs;
+use eraft_sim_pure::oracles::shards::{Shards, is_here};
+use eraft_sim_pure::oracles::{AVAILABILITY_CLIENTS, Violation};
 use eraft_sim_pure::statement;
 
-use super::clients::{Group, Ticket, Via};
-use super::{AVAILABILITY_CLIENTS, State, Watcher};
-use crate::observer::wording;
+use super::availability::Availability;
+use super::clients::{Group, Route, Ticket, Via};
+use crate::observer::transactions::Applied;
+use crate::observer::{State, Watcher, wording};
 
 /// The time in which a lock ends whose transaction is not in doubt: the wait for its coordinator, and two attempts that time out.
 const LOCK_WAIT_MAX: Duration = Duration::from_millis(4_500);
@@ -52,6 +57,29 @@ pub(super) fn check<T>(outcome: &Outcome<T>, took: Duration, bound: Duration) ->
 }
 
 impl State {
+    /// Returns the shard of `key`, and its route unless the shard is migrating.
+    fn route_of(&self, key: &[u8]) -> (Option<ShardId>, Option<Route>) {
+        let shard = self
+            .monitor::<Configs>()
+            .latest()
+            .filter(|_| !self.places.contains(&Place::Alone))
+            .map(|it| it.shard_of(key));
+        (shard, self.route_to(shard))
+    }
+
+    fn route_to(&self, shard: Option<ShardId>) -> Option<Route> {
+        if self.places.contains(&Place::Alone) {
+            return Some(Route { place: Place::Alone, epoch: 0 });
+        }
+        let (config, shard) = (self.monitor::<Configs>().latest()?, shard?);
+        config.placement(shard).and_then(|placement| {
+            let (owner, epoch) = (placement.owner?, placement.epoch.0);
+            let tenure = self.monitor::<Shards>().groups().get(&owner)?.of(shard).last()?;
+            let is_at_rest = tenure.epoch == epoch && tenure.next.is_none();
+            (is_at_rest && is_here(tenure)).then_some(Route { place: Place::Group(owner), epoch })
+        })
+    }
+
     /// Returns the time for which `call` may have waited for locks at one `leader`, or `None` if a transaction was in doubt.
     fn lock_allowance(
         &self,
@@ -60,8 +88,9 @@ impl State {
         leader: NodeId,
         now: Duration,
     ) -> Option<Duration> {
-        let (health, hash, mut allowance) = (self.health.as_ref()?, change_hash(&call.key), Duration::ZERO);
-        let all = self.transactions.iter().flat_map(|applied| &applied.held);
+        let (health, hash, mut allowance) =
+            (self.monitor::<Availability>(), change_hash(&call.key), Duration::ZERO);
+        let all = self.monitors.get::<Applied>().into_iter().flat_map(|applied| &applied.held);
         for held in
             all.filter(|held| Some(ShardId(held.shard)) == ticket.shard && held.until >= ticket.started)
         {
@@ -95,9 +124,9 @@ impl State {
         timeout: Duration,
         now: Duration,
     ) -> Option<(NodeId, Duration)> {
-        self.health.as_mut()?.clients.operations += 1;
+        self.monitor_mut::<Availability>().clients.operations += 1;
         let mut end = |ticket: &Ticket| {
-            let (route, health) = (self.route_to(ticket.shard), self.health.as_mut()?);
+            let (route, health) = (self.route_to(ticket.shard), self.monitor_mut::<Availability>());
             let group = route.and_then(|route| {
                 let is_former_owner = health.former_owners.contains(&route.place);
                 Some(Group { route, leadership: health.groups.get(&route.place)?, is_former_owner })
@@ -108,7 +137,7 @@ impl State {
         };
         let parts: Vec<_> = call.tickets.iter().map(&mut end).collect();
         let bound = parts.iter().map(|part| part.map(|(_, bound)| bound)).sum::<Option<Duration>>()?;
-        let health = self.health.as_mut()?;
+        let health = self.monitor_mut::<Availability>();
         let patience = health.bounds.deadline.min(timeout);
         let used = now - call.tickets.first()?.started;
         Allowance { used, allowed: bound, reachable: patience }.record(AVAILABILITY_CLIENTS);
@@ -125,7 +154,8 @@ impl Watcher {
     pub fn call_started(&self, client: u64, via: Via, access: Access, keys: &[Bytes]) -> Option<TimedCall> {
         let state = &mut *self.lock();
         let routes: std::collections::BTreeMap<_, _> = keys.iter().map(|key| state.route_of(key)).collect();
-        let health = state.health.as_mut().filter(|health| health.disturbances.is_fault_phase())?;
+        let health = Some(state.monitor_mut::<Availability>())
+            .filter(|health| health.disturbances.is_fault_phase())?;
         let start = |(shard, route)| {
             health.clients.start(self.time.elapsed(), (client, via), shard, route, &health.bounds)
         };

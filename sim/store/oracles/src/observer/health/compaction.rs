@@ -10,11 +10,12 @@ use eraft_node::observe::Event;
 use eraft_raft::{Effect, Entry, Input, Log};
 use eraft_sim_plan::schedule::Configuration;
 use eraft_sim_pure::allowances::Allowance;
-use eraft_sim_pure::diagnosis::{Statement, Violation};
-use eraft_sim_pure::oracles::RESOURCE_LOG;
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::oracles::{RESOURCE_LOG, Violation};
 use eraft_sim_pure::statement;
 
-use super::usage::Usage;
+use super::usage::{Usage, Usages};
+use crate::observer::monitor::{Counts, Monitor, Notice, Run, count};
 
 /// A long compaction takes several log writes, so the log may exceed its limit after this many flushes in a row.
 const EXCESSIVE_FLUSHES_MAX: u32 = 3;
@@ -47,7 +48,7 @@ pub(super) struct Compaction {
     is_eager: bool,
     is_short: bool,
     logs: BTreeMap<NodeId, Watched>,
-    pub judged: u64,
+    judged: u64,
 }
 
 impl Compaction {
@@ -62,12 +63,7 @@ impl Compaction {
         }
     }
 
-    pub(super) fn observe(
-        &mut self,
-        node: NodeId,
-        event: &Event<'_>,
-        usage: &Usage,
-    ) -> Result<(), Violation> {
+    fn check(&mut self, node: NodeId, event: &Event<'_>, usage: &Usage) -> Result<(), Violation> {
         match event {
             Event::Opened { raft, .. } => {
                 let log = raft.log();
@@ -88,10 +84,6 @@ impl Compaction {
             _ => {}
         }
         Ok(())
-    }
-
-    pub(super) fn state_discarded(&mut self, node: NodeId) {
-        self.logs.entry(node).or_default().is_discarding = true;
     }
 
     fn stepped(
@@ -159,6 +151,23 @@ fn largest<'a>(entries: impl Iterator<Item = &'a Entry>) -> usize {
     entries.map(Entry::bytes).max().unwrap_or(0)
 }
 
+impl Monitor for Compaction {
+    fn observe(&mut self, run: &Run<'_>, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
+        self.check(node, event, &run.earlier::<Usages>()[&node])
+    }
+
+    fn notice(&mut self, _: &Run<'_>, notice: Notice<'_>) -> Result<(), Violation> {
+        if let Notice::StateDiscarded(node, _) = notice {
+            self.logs.entry(node).or_default().is_discarding = true;
+        }
+        Ok(())
+    }
+
+    fn counts(&self) -> Counts {
+        count(RESOURCE_LOG, self.judged)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::testing::{empty_log, entry, plan};
@@ -177,7 +186,7 @@ mod tests {
     fn compaction_rejects_a_log_that_stays_above_its_limit() {
         let (mut compaction, log, usage) = long_log();
         let mut flush = |usage: Usage| {
-            compaction.observe(NodeId(1), &Event::Flushed { applied: log.last() }, &usage).unwrap();
+            compaction.check(NodeId(1), &Event::Flushed { applied: log.last() }, &usage).unwrap();
             compaction.stepped(NodeId(1), false, &[], &log, &usage)
         };
         assert!((0..9).all(|_| flush(Usage { has_sent_snapshot: true, ..usage }).is_ok()));

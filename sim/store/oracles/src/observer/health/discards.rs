@@ -9,9 +9,10 @@ use eraft_base::types::{Index, NodeId};
 use eraft_node::observe::Event;
 use eraft_raft::quorum::is_quorum;
 use eraft_raft::{Effect, Membership};
-use eraft_sim_pure::diagnosis::Violation;
-use eraft_sim_pure::oracles::RESOURCE_SPACE;
+use eraft_sim_pure::oracles::{RESOURCE_SPACE, Violation};
 use eraft_sim_pure::statement;
+
+use crate::observer::monitor::{Counts, Monitor, Notice, Run, count};
 
 /// The last offer of a snapshot that a node has accepted.
 #[derive(Debug)]
@@ -29,29 +30,10 @@ pub(super) struct Discards {
     /// The members according to the leader that has last sent each node a snapshot.
     sent: BTreeMap<NodeId, Membership>,
     offers: BTreeMap<NodeId, Offer>,
-    pub judged: u64,
+    judged: u64,
 }
 
 impl Discards {
-    pub(super) fn observe(&mut self, node: NodeId, event: &Event<'_>) {
-        match event {
-            Event::Opened { applied, .. }
-            | Event::Flushed { applied }
-            | Event::SnapshotInstalled { applied, .. } => {
-                self.durable.insert(node, applied.index);
-                for offer in self.offers.values_mut() {
-                    let newest = offer.witnessed.entry(node).or_default();
-                    *newest = applied.index.max(*newest);
-                }
-            }
-            Event::Stopped { .. } => self.down(node),
-            Event::Stepped { effects, raft, .. } => {
-                effects.iter().for_each(|effect| self.executed(node, effect, raft.membership()));
-            }
-            _ => {}
-        }
-    }
-
     fn executed(&mut self, node: NodeId, effect: &Effect, membership: &Membership) {
         match effect {
             Effect::SendSnapshot { to, .. } => drop(self.sent.insert(*to, membership.clone())),
@@ -63,12 +45,8 @@ impl Discards {
         }
     }
 
-    pub(super) fn down(&mut self, node: NodeId) {
-        self.durable.remove(&node);
-    }
-
     /// Checks that `node` may delete its state, which ends at entry `applied`.
-    pub(super) fn discarded(&mut self, node: NodeId, applied: Index) -> Result<(), Violation> {
+    fn discarded(&mut self, node: NodeId, applied: Index) -> Result<(), Violation> {
         self.judged += 1;
         let is_justified = self.offers.get(&node).is_some_and(|offer| {
             let has_newer =
@@ -85,5 +63,40 @@ impl Discards {
             applied
         );
         Err(Violation::of_kind(RESOURCE_SPACE, "a state is deleted without a majority", message))
+    }
+}
+
+impl Monitor for Discards {
+    fn observe(&mut self, _: &Run<'_>, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
+        match event {
+            Event::Opened { applied, .. }
+            | Event::Flushed { applied }
+            | Event::SnapshotInstalled { applied, .. } => {
+                self.durable.insert(node, applied.index);
+                for offer in self.offers.values_mut() {
+                    let newest = offer.witnessed.entry(node).or_default();
+                    *newest = applied.index.max(*newest);
+                }
+            }
+            Event::Stopped { .. } => drop(self.durable.remove(&node)),
+            Event::Stepped { effects, raft, .. } => {
+                effects.iter().for_each(|effect| self.executed(node, effect, raft.membership()));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn notice(&mut self, _: &Run<'_>, notice: Notice<'_>) -> Result<(), Violation> {
+        match notice {
+            Notice::Down(node) => drop(self.durable.remove(&node)),
+            Notice::StateDiscarded(node, applied) => self.discarded(node, applied)?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn counts(&self) -> Counts {
+        count(RESOURCE_SPACE, self.judged)
     }
 }

@@ -14,11 +14,12 @@ use eraft_raft::{Body, Effect, Input, Raft, Timer};
 use eraft_sim_plan::scenario::ActionKind;
 use eraft_sim_plan::schedule::Plan;
 use eraft_sim_pure::allowances::Allowance;
-use eraft_sim_pure::diagnosis::{Statement, Violation};
-use eraft_sim_pure::oracles::DRIVER_PREMISES;
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::oracles::{DRIVER_PREMISES, Violation};
 use eraft_sim_pure::statement;
 
 use super::impact::has_clock_faults;
+use crate::observer::monitor::{Counts, Monitor, Notice, Run, count};
 use crate::observer::wording;
 
 /// While a snapshot is being sent, the log may grow to this multiple of its size limit.
@@ -72,7 +73,7 @@ pub(super) struct Drivers {
     /// The rules of the nodes whose settings an operator has changed.
     tuned: BTreeMap<NodeId, Rules>,
     processes: BTreeMap<NodeId, Process>,
-    pub judged: u64,
+    judged: u64,
 }
 
 impl Drivers {
@@ -98,17 +99,7 @@ impl Drivers {
         *limits = bytes.min(*limits.start())..=bytes.max(*limits.end());
     }
 
-    /// Notes that `node` has begun a fast failover, in which it campaigns without waiting for its timer.
-    pub(super) fn leader_suspected(&mut self, node: NodeId) {
-        self.processes.entry(node).or_default().is_failing_over = true;
-    }
-
-    pub(super) fn observe(
-        &mut self,
-        now: Duration,
-        node: NodeId,
-        event: &Event<'_>,
-    ) -> Result<(), Violation> {
+    fn check(&mut self, now: Duration, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
         self.judged += 1;
         let process = self.processes.entry(node).or_default();
         let rules = self.tuned.get(&node).unwrap_or(&self.rules);
@@ -132,6 +123,24 @@ impl Drivers {
             _ => Ok(()),
         };
         ruling.map_err(|what| Violation::new(DRIVER_PREMISES, statement!("{node} {what}", node, what)))
+    }
+}
+
+impl Monitor for Drivers {
+    fn observe(&mut self, run: &Run<'_>, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
+        self.check(run.now, node, event)
+    }
+
+    fn notice(&mut self, _: &Run<'_>, notice: Notice<'_>) -> Result<(), Violation> {
+        // In a fast failover, a node campaigns without waiting for its timer.
+        if let Notice::LeaderSuspected { node, .. } = notice {
+            self.processes.entry(node).or_default().is_failing_over = true;
+        }
+        Ok(())
+    }
+
+    fn counts(&self) -> Counts {
+        count(DRIVER_PREMISES, self.judged)
     }
 }
 

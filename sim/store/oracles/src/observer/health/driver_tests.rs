@@ -56,7 +56,7 @@ fn compaction_may_pass_a_snapshot_only_on_the_node_whose_log_limit_was_lowered()
         let id = node.raft.id();
         drivers.processes.insert(id, Process { flushed: Index(1), ..Process::default() });
         let step = |drivers: &mut Drivers, input: &Input, effects: &[Effect], raft: &Raft| {
-            drivers.observe(ms(0), id, &Event::Stepped { input: Some(input), effects, raft })
+            drivers.check(ms(0), id, &Event::Stepped { input: Some(input), effects, raft })
         };
         let send = [Effect::SendSnapshot { to: PEER, term: Term(1) }];
         step(&mut drivers, &Input::Timeout(Timer::Heartbeat), &send, &node.raft)?;

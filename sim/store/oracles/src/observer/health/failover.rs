@@ -12,8 +12,7 @@ use eraft_raft::{Raft, Role};
 use eraft_sim_plan::scenario::ActionKind;
 use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::allowances::Allowance;
-use eraft_sim_pure::diagnosis::Violation;
-use eraft_sim_pure::oracles::AVAILABILITY_FAILOVER;
+use eraft_sim_pure::oracles::{AVAILABILITY_FAILOVER, Violation};
 use eraft_sim_pure::statement;
 
 use super::bounds::Bounds;

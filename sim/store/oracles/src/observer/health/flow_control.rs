@@ -4,11 +4,14 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use eraft_base::types::{Index, NodeId, Term};
+use eraft_node::observe::Event;
 use eraft_raft::{Body, Config, Effect, Entry, Input, Leader, Message, Raft, Refusal, Role};
 use eraft_sim_pure::allowances::Allowance;
-use eraft_sim_pure::diagnosis::{Statement, Violation};
-use eraft_sim_pure::oracles::RESOURCE_FLOW_CONTROL;
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::oracles::{RESOURCE_FLOW_CONTROL, Violation};
 use eraft_sim_pure::statement;
+
+use crate::observer::monitor::{Counts, Monitor, Run, count};
 
 /// The consecutive AppendEntries requests to one follower that it has not acknowledged: their last index and their size.
 type Window = VecDeque<(Index, usize)>;
@@ -17,16 +20,11 @@ type Window = VecDeque<(Index, usize)>;
 #[derive(Debug, Default)]
 pub(super) struct FlowControl {
     windows: BTreeMap<NodeId, (Term, BTreeMap<NodeId, Window>)>,
-    pub judged: u64,
+    judged: u64,
 }
 
 impl FlowControl {
-    pub(super) fn stepped(
-        &mut self,
-        input: &Input,
-        effects: &[Effect],
-        raft: &Raft,
-    ) -> Result<(), Violation> {
+    fn stepped(&mut self, input: &Input, effects: &[Effect], raft: &Raft) -> Result<(), Violation> {
         let Role::Leader(leader) = raft.role() else { return Ok(()) };
         self.check(input, effects, raft, leader).map_err(|what| {
             Violation::new(
@@ -189,6 +187,17 @@ fn check_snapshot(to: NodeId, input: &Input, raft: &Raft, leader: &Leader) -> Re
         held,
         base
     ))
+}
+
+impl Monitor for FlowControl {
+    fn observe(&mut self, _: &Run<'_>, _: NodeId, event: &Event<'_>) -> Result<(), Violation> {
+        let Event::Stepped { input: Some(input), effects, raft } = event else { return Ok(()) };
+        self.stepped(input, effects, raft)
+    }
+
+    fn counts(&self) -> Counts {
+        count(RESOURCE_FLOW_CONTROL, self.judged)
+    }
 }
 
 #[cfg(test)]

@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use eraft_base::types::{NodeId, Term};
 use eraft_node::observe::Event;
 use eraft_raft::{Body, Effect, Flow, Input, Message, Raft, Role, Timer};
-use eraft_sim_pure::diagnosis::Violation;
-use eraft_sim_pure::oracles::RESOURCE_SPACE;
+use eraft_sim_pure::oracles::{RESOURCE_SPACE, Violation};
 use eraft_sim_pure::statement;
+
+use crate::observer::monitor::{Counts, Monitor, Run, count};
 
 /// The heartbeats within which a leader measures its disk and hears of its followers' disks.
 const HEARTBEATS_MAX: u64 = 4;
@@ -44,20 +45,10 @@ pub(super) struct FullLeaders {
     leaders: BTreeMap<NodeId, Leadership>,
     /// The senders and receivers of snapshots. A sender may wait long for the confirmation, and chooses no such successor until then.
     snapshots: BTreeSet<(NodeId, NodeId)>,
-    pub judged: u64,
+    judged: u64,
 }
 
 impl FullLeaders {
-    pub(super) fn observe(&mut self, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
-        let Event::Stepped { input: Some(input), effects, raft } = event else { return Ok(()) };
-        for effect in *effects {
-            if let Effect::SendSnapshot { to, .. } = effect {
-                self.snapshots.insert((node, *to));
-            }
-        }
-        self.stepped(node, input, raft)
-    }
-
     fn stepped(&mut self, node: NodeId, input: &Input, raft: &Raft) -> Result<(), Violation> {
         let Role::Leader(role) = raft.role() else { return Ok(()) };
         let term = raft.hard().term;
@@ -100,5 +91,21 @@ impl FullLeaders {
             expected = allowed
         );
         Err(Violation::of_kind(RESOURCE_SPACE, "a leader fills its disk", message))
+    }
+}
+
+impl Monitor for FullLeaders {
+    fn observe(&mut self, _: &Run<'_>, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
+        let Event::Stepped { input: Some(input), effects, raft } = event else { return Ok(()) };
+        for effect in *effects {
+            if let Effect::SendSnapshot { to, .. } = effect {
+                self.snapshots.insert((node, *to));
+            }
+        }
+        self.stepped(node, input, raft)
+    }
+
+    fn counts(&self) -> Counts {
+        count(RESOURCE_SPACE, self.judged)
     }
 }

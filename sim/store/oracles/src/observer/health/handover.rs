@@ -11,8 +11,8 @@ use eraft_proto::shardkv::{Command, CopyPhase, command::Operation};
 use eraft_raft::{Entry, Payload};
 use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::allowances::Allowance;
-use eraft_sim_pure::diagnosis::{Statement, Violation};
-use eraft_sim_pure::oracles::AVAILABILITY_HANDOVER;
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::oracles::{AVAILABILITY_HANDOVER, Violation};
 use eraft_sim_pure::statement;
 use prost::Message as _;
 

@@ -14,8 +14,8 @@ use eraft_base::types::{Index, NodeId, Term};
 use eraft_env::link::Party;
 use eraft_raft::{Body, Effect, Flow, Input, Leader, Membership, Message, Raft, Role, Timer};
 use eraft_sim_pure::allowances::Allowance;
-use eraft_sim_pure::diagnosis::{Statement, Violation};
-use eraft_sim_pure::oracles::{AVAILABILITY_CATCH_UP, AVAILABILITY_LEADER};
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::oracles::{AVAILABILITY_CATCH_UP, AVAILABILITY_LEADER, Violation};
 use eraft_sim_pure::statement;
 
 use super::bounds::Bounds;

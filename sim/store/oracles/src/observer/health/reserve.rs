@@ -14,10 +14,11 @@ use eraft_raft::{Body, Input, Message, Raft, Timer};
 use eraft_sim_plan::scenario::ActionKind;
 use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_plan::schedule::Plan;
-use eraft_sim_pure::diagnosis::Violation;
-use eraft_sim_pure::invariants::shards::DataKey;
-use eraft_sim_pure::oracles::RESOURCE_RESERVE;
+use eraft_sim_pure::oracles::shards::DataKey;
+use eraft_sim_pure::oracles::{RESOURCE_RESERVE, Violation};
 use eraft_sim_pure::statement;
+
+use crate::observer::monitor::{Counts, Monitor, Notice, Run, count};
 
 /// What a leader has heard since a disk of its group became low.
 #[derive(Debug)]
@@ -41,7 +42,7 @@ pub(super) struct Reserves {
     is_reordered: bool,
     low: Vec<NodeId>,
     leaders: BTreeMap<NodeId, Leadership>,
-    pub judged: u64,
+    judged: u64,
 }
 
 impl Reserves {
@@ -72,20 +73,6 @@ impl Reserves {
             self.low.retain(|low| *low != node);
             self.leaders.retain(|leader, _| Place::of(*leader) != Place::of(node));
         }
-    }
-
-    pub(super) fn observe(&mut self, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
-        match event {
-            _ if self.low.is_empty() => {}
-            Event::Stepped { input: Some(input), raft, .. } if raft.is_leader() => {
-                self.led(node, input, raft)
-            }
-            Event::Stepped { .. } | Event::Opened { .. } => drop(self.leaders.remove(&node)),
-            Event::Stopped { .. } => self.set_low(node, false),
-            Event::Applied { entry, batch, .. } => return self.applied(node, entry.index, batch),
-            _ => {}
-        }
-        Ok(())
     }
 
     fn led(&mut self, node: NodeId, input: &Input, raft: &Raft) {
@@ -139,6 +126,33 @@ impl Reserves {
             expected = self.in_flight_max
         );
         Err(Violation::new(RESOURCE_RESERVE, message))
+    }
+}
+
+impl Monitor for Reserves {
+    fn observe(&mut self, _: &Run<'_>, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
+        match event {
+            _ if self.low.is_empty() => {}
+            Event::Stepped { input: Some(input), raft, .. } if raft.is_leader() => {
+                self.led(node, input, raft)
+            }
+            Event::Stepped { .. } | Event::Opened { .. } => drop(self.leaders.remove(&node)),
+            Event::Stopped { .. } => self.set_low(node, false),
+            Event::Applied { entry, batch, .. } => return self.applied(node, entry.index, batch),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn notice(&mut self, _: &Run<'_>, notice: Notice<'_>) -> Result<(), Violation> {
+        if let Notice::Down(node) = notice {
+            self.set_low(node, false);
+        }
+        Ok(())
+    }
+
+    fn counts(&self) -> Counts {
+        count(RESOURCE_RESERVE, self.judged)
     }
 }
 

@@ -13,13 +13,13 @@ use eraft_proto::kv::{self, request::Operation};
 use eraft_sim_plan::scenario::{ActionKind, places};
 use eraft_sim_plan::schedule::Plan;
 use eraft_sim_pure::allowances::Allowance;
-use eraft_sim_pure::diagnosis::Violation;
-use eraft_sim_pure::oracles::RESOURCE_RETRIES;
+use eraft_sim_pure::oracles::{RESOURCE_RETRIES, Violation};
 use eraft_sim_pure::statement;
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::impact::has_clock_faults;
+use crate::observer::monitor::{Counts, Monitor, count};
 use crate::observer::wording;
 
 /// The attempts before the backoff has reached its maximum: twelve during a failover, a redirect, and the doublings.
@@ -42,7 +42,7 @@ pub(super) struct Retries {
     has_true_clocks: bool,
     /// The times of the first and the last attempt and the number of attempts, by the sender and the hash of the operation.
     attempts: BTreeMap<(Party, u64), (Duration, Duration, u64)>,
-    pub judged: u64,
+    judged: u64,
 }
 
 impl Retries {
@@ -104,6 +104,12 @@ impl Retries {
             Party::Node(node) => message.about(node),
         };
         Err(Violation::new(RESOURCE_RETRIES, message))
+    }
+}
+
+impl Monitor for Retries {
+    fn counts(&self) -> Counts {
+        count(RESOURCE_RETRIES, self.judged)
     }
 }
 

@@ -10,22 +10,24 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use eraft_base::limits::Limit;
-use eraft_base::types::{Index, ShardId};
+use eraft_base::types::{Index, NodeId, ShardId};
 use eraft_machine::session::{CLOSED_KEPT_ENTRIES, CLOSED_KEPT_MS, SESSION_PREFIX, SWEEP_SESSIONS};
 use eraft_machine::view::Batch;
+use eraft_node::observe::Event;
 use eraft_proto::kv::{self, ClientId, command::Operation};
 use eraft_proto::shardkv;
 use eraft_raft::{Entry, Payload};
 use eraft_sim_plan::scenario::Cluster;
 use eraft_sim_plan::scenario::places::Place;
-use eraft_sim_pure::diagnosis::{Statement, Violation};
+use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::exemptions::Exemption;
-use eraft_sim_pure::invariants::shards::DataKey;
-use eraft_sim_pure::oracles::RESOURCE_SESSIONS;
+use eraft_sim_pure::oracles::shards::DataKey;
+use eraft_sim_pure::oracles::{RESOURCE_SESSIONS, Violation};
 use eraft_sim_pure::statement;
 use prost::Message as _;
 
 use crate::observer::Loss;
+use crate::observer::monitor::{Counts, Monitor, Notice, Run, count};
 use crate::observer::wording;
 
 /// Covers the rounding of timestamps to milliseconds.
@@ -86,7 +88,7 @@ pub(super) struct Sessions {
     tables: BTreeMap<Option<u64>, Table>,
     /// The earlier tables, oldest first; only in a run that may lose entries in a forced recovery.
     earlier: Option<Vec<Earlier>>,
-    pub judged: u64,
+    judged: u64,
 }
 
 impl Sessions {
@@ -100,7 +102,7 @@ impl Sessions {
         Self { limits, epoch, seen: BTreeMap::new(), tables: BTreeMap::new(), earlier, judged: 0 }
     }
 
-    pub(super) fn rewind(&mut self, loss: &Loss) {
+    fn rewind(&mut self, loss: &Loss) {
         self.seen.insert(loss.place, loss.kept);
         let is_undone = |it: &mut Earlier| it.place == loss.place && it.index > loss.kept;
         let undone: Vec<_> = self.earlier.iter_mut().flat_map(|all| all.extract_if(.., is_undone)).collect();
@@ -114,7 +116,7 @@ impl Sessions {
         }
     }
 
-    pub(super) fn applied(
+    fn applied(
         &mut self,
         now: Duration,
         place: Place,
@@ -273,6 +275,24 @@ pub(in crate::observer) fn command_in(place: Place, entry: &Entry) -> Option<(Op
         },
     };
     Some((shard, kv::Command::decode(command).ok()?))
+}
+
+impl Monitor for Sessions {
+    fn observe(&mut self, run: &Run<'_>, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
+        let Event::Applied { entry, batch, .. } = event else { return Ok(()) };
+        self.applied(run.now, Place::of(node), entry, batch)
+    }
+
+    fn notice(&mut self, _: &Run<'_>, notice: Notice<'_>) -> Result<(), Violation> {
+        if let Notice::Lost { loss, .. } = notice {
+            self.rewind(loss);
+        }
+        Ok(())
+    }
+
+    fn counts(&self) -> Counts {
+        count(RESOURCE_SESSIONS, self.judged)
+    }
 }
 
 #[cfg(test)]

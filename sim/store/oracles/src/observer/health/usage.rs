@@ -1,8 +1,13 @@
 //! Tracks the resources that a node's process uses, as far as its events show them.
 
-use eraft_base::types::Index;
+use std::collections::BTreeMap;
+
+use eraft_base::types::{Index, NodeId};
 use eraft_node::observe::Event;
 use eraft_raft::{Effect, Flow, Input, Role};
+use eraft_sim_pure::oracles::Violation;
+
+use crate::observer::monitor::{Monitor, Run};
 
 /// The state and the counters of a node since its last start.
 #[derive(Clone, Copy, Debug, Default)]
@@ -31,7 +36,7 @@ impl Usage {
         if self.has_sent_snapshot { setting.saturating_mul(2) } else { setting }
     }
 
-    pub(super) fn observe(&mut self, event: &Event<'_>) {
+    fn update(&mut self, event: &Event<'_>) {
         match event {
             Event::Opened { applied, .. } => {
                 *self = Self { applied: applied.index, flushed: applied.index, ..Self::default() };
@@ -63,5 +68,14 @@ impl Usage {
             }
             Event::ReadServed { .. } | Event::Stopped { .. } => {}
         }
+    }
+}
+
+pub(super) type Usages = BTreeMap<NodeId, Usage>;
+
+impl Monitor for Usages {
+    fn observe(&mut self, _: &Run<'_>, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
+        self.entry(node).or_default().update(event);
+        Ok(())
     }
 }

@@ -191,7 +191,7 @@ macro_rules! catalogue {
             }
 
             /// Reads the entry's `parameters`. `is_random` selects the defaults of `[random_faults]`.
-            pub(super) fn read_ranges(self, section: &Section<'_>, is_random: bool) -> Result<Ranges, ScenarioError> {
+            pub(super) fn read_ranges(self, section: &Section<'_>, is_random: bool) -> Result<Ranges, Invalid> {
                 Ok(match self { $( ActionKind::$fault => Ranges::$fault $({ $(
                     $field: FaultParameter::<$type>::values_or_default(&$spec, section, is_random)?,
                 )+ })?, )* })

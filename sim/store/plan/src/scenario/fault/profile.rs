@@ -2,8 +2,9 @@
 
 use super::catalogue::{ActionKind, DIRECTION, Ranges};
 use super::values::{Direction, Trigger};
+use crate::scenario::error::Invalid;
 use crate::scenario::parameters::{DURATION_MS, FaultParameter, WITHIN_MS};
-use crate::scenario::reader::{ScenarioError, Section};
+use crate::scenario::reader::Section;
 use crate::scenario::{Setting, Target};
 
 /// The possible forms of a fault of one kind. In `[[faults]]` most parameters have a single value, in `[random_faults]`
@@ -27,29 +28,26 @@ pub struct Profile {
 }
 
 impl Profile {
-    /// Reads the targets and parameters of a fault. `is_random` selects the defaults of `[random_faults]`.
+    /// Reads the parameters of a fault from its table. `is_random` selects the defaults of `[random_faults]`.
     pub(in crate::scenario) fn read(
         section: &Section<'_>,
         kind: ActionKind,
+        targets: &[String],
+        within_ms: Option<Setting<u64>>,
         is_random: bool,
-    ) -> Result<Self, ScenarioError> {
+    ) -> Result<Self, Invalid> {
         for key in ActionKind::all_parameters() {
             if section.has(key) && !kind.parameters().contains(&key) {
                 let known = [&["target"], kind.parameters()].concat().join(", ");
                 return Err(section.error(key, format!("is not a key of {kind}; its keys are: {known}")));
             }
         }
-        let target = |word| Target::parse(word).map_err(|why| section.error("target", why));
+        let target = |word: &String| Target::parse(word).map_err(|why| section.error("target", why));
         Ok(Self {
             kind,
-            targets: section
-                .texts("target")?
-                .unwrap_or_default()
-                .into_iter()
-                .map(target)
-                .collect::<Result<_, _>>()?,
+            targets: targets.iter().map(target).collect::<Result<_, _>>()?,
             after: vec![None],
-            within_ms: WITHIN_MS.read(section)?,
+            within_ms: WITHIN_MS.or_default(within_ms).map_err(|invalid| section.place(invalid))?,
             duration_ms: DURATION_MS.values(section)?,
             ranges: kind.read_ranges(section, is_random)?,
             directions: DIRECTION.values_or_default(section, is_random && kind.has_direction())?,

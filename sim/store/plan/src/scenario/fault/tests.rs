@@ -1,7 +1,7 @@
 use super::*;
 use crate::scenario::Scenario;
 use crate::scenario::parameters::Sampler;
-use crate::scenario::reader::{Document, Section};
+use crate::scenario::reader::with_root;
 use crate::schedule::Plan;
 
 /// Returns the action that `[[faults]]` yields for `kind` with the given extra lines.
@@ -43,10 +43,8 @@ fn describe_names_every_parameter_and_the_direction() {
             })
             .map(|key| format!("{key} = {}\n", if key == "lock_contenders" { "[1, 8]" } else { "[16, 99]" }))
             .collect::<String>();
-    let source = Document { file: "s.toml", text: &text };
-    let table = source.parse().unwrap();
     for kind in ActionKind::ALL {
-        let ranges = kind.read_ranges(&Section::unchecked_root(source, &table), true).unwrap();
+        let ranges = with_root("s.toml", &text, |root| kind.read_ranges(root, true)).unwrap();
         let samples =
             Vec::from_iter((0..20).map(|number| ranges.sample(Sampler { draws: &draws, site: "", number })));
         let fields = Vec::from_iter(samples.iter().map(|action| serde_json::to_value(action).unwrap()));

@@ -2,15 +2,25 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use schemars::generate::SchemaSettings;
+use schemars::transform::RecursiveTransform;
 use serde_json::Value;
 
-use super::tables::generate;
-use super::values::{CHOICES, PATTERN};
+use super::catalogues::{AfterOrTime, DurationMs, MeanIntervalMs, PATTERN, WithinMs};
+use super::transforms::{for_taplo, without_null};
+use super::values::CHOICES;
+use crate::scenario::file::File;
 use crate::scenario::step::{KEYS, WORDS};
-use crate::scenario::{ActionKind, ROOT_KEYS, Scenario, TABLES, faults};
+use crate::scenario::{ActionKind, Scenario};
 
 /// The generated schema, which `schema_file_is_up_to_date` compares with the checked-in file.
-static SCHEMA: LazyLock<Value> = LazyLock::new(generate);
+static SCHEMA: LazyLock<Value> = LazyLock::new(|| {
+    let settings = SchemaSettings::draft07().with_transform(RecursiveTransform(without_null));
+    let mut generator = settings.with_transform(RecursiveTransform(for_taplo)).into_generator();
+    // The tables of faults are added by transforms, which cannot define what they refer to.
+    generator.subschema_for::<(AfterOrTime, DurationMs, MeanIntervalMs, WithinMs)>();
+    generator.into_root_schema_for::<File>().into()
+});
 
 /// Keywords that do not affect validation.
 const ANNOTATIONS: [&str; 6] = ["$schema", "title", "description", "default", "definitions", "x-taplo"];
@@ -57,6 +67,16 @@ fn errors(root: &Value, schema: &Value, value: &Value, at: &str) -> Vec<String> 
                 rule(!value.is_object() || list.unwrap().iter().all(is_there), word);
             }
             "anyOf" => rule(list.unwrap().iter().any(holds), word),
+            "additionalProperties" if wanted.is_object() => {
+                rule(
+                    value
+                        .as_object()
+                        .into_iter()
+                        .flatten()
+                        .all(|(_, value)| nested(wanted, value, at).is_empty()),
+                    word,
+                );
+            }
             "additionalProperties" => {
                 let is_choices =
                     |key: &str| key == "choices" && schema["patternProperties"][CHOICES].is_object();
@@ -134,27 +154,6 @@ fn schema_file_is_up_to_date() {
             super::schema() == *SCHEMA,
             "sim/scenario.schema.json is out of date; run `WRITE_DOCS=1 cargo test -p eraft-sim-plan --lib schema_file`"
         );
-    }
-}
-
-#[test]
-fn schema_tables_have_the_keys_of_the_parser() {
-    let assert_keys = |table: &Value, expected: &[&[&str]]| {
-        let keys: BTreeSet<&str> =
-            table["properties"].as_object().unwrap().keys().map(String::as_str).collect();
-        assert_eq!(keys, expected.concat().into_iter().collect());
-    };
-    assert_keys(&SCHEMA, &[ROOT_KEYS]);
-    let root = &SCHEMA["properties"];
-    for (name, _) in TABLES {
-        let keys: Vec<_> = TABLES.iter().filter(|(other, _)| other == name).map(|(_, keys)| *keys).collect();
-        assert_keys(&root[name], &keys);
-    }
-    assert_keys(&root["faults"]["items"], &[faults::TIMED_KEYS, &ActionKind::all_parameters()]);
-    let random = &root["random_faults"];
-    assert_keys(random, &[faults::RANDOM_KEYS, &ActionKind::ALL.map(ActionKind::id)]);
-    for kind in ActionKind::ALL {
-        assert_keys(&random["properties"][kind.id()], &[faults::KIND_KEYS, kind.parameters()]);
     }
 }
 

@@ -6,12 +6,36 @@ use std::ops::RangeInclusive;
 use schemars::{Schema, json_schema};
 use serde_json::{Map, Value, json};
 
-use super::values::CHOICES;
-use crate::scenario::Setting;
+use super::values::{CHOICES, ParameterSchema};
+use crate::scenario::parameters::Parameter;
+use crate::scenario::{Number, Setting};
 
-/// Makes every key of a table optional.
-pub fn optional_keys(schema: &mut Schema) {
-    schema.remove("required");
+/// Returns a transform that replaces a schema with that of `parameter`.
+pub(in crate::scenario) fn of<T: Number + Into<Value>>(parameter: Parameter<T>) -> impl FnMut(&mut Schema) {
+    move |schema| *schema = parameter.property(&mut super::generator()).1
+}
+
+pub fn without_default(schema: &mut Schema) {
+    schema.remove("default");
+}
+
+/// TOML has no null, so an optional key has the schema of its value.
+pub fn without_null(schema: &mut Schema) {
+    let is_null = |value: &Value| value.is_null() || value == "null" || value["type"] == "null";
+    let Some(keys) = schema.as_object_mut() else { return };
+    keys.retain(|key, value| key != "default" || !value.is_null());
+    for key in ["type", "anyOf", "enum"] {
+        let Some(Value::Array(alternatives)) = keys.get_mut(key) else { continue };
+        alternatives.retain(|alternative| !is_null(alternative));
+        match <[Value; 1]>::try_from(alternatives.clone()) {
+            Ok([only]) if key == "type" => keys[key] = only,
+            Ok([Value::Object(only)]) => {
+                let outer = std::mem::replace(keys, only);
+                keys.extend(outer.into_iter().filter(|(other, _)| other != key));
+            }
+            _ => {}
+        }
+    }
 }
 
 /// Sets the description of a schema. A reference keeps that of its definition, because draft 7 ignores its other keys.
@@ -34,6 +58,7 @@ pub fn add_properties(schema: &mut Schema, properties: impl IntoIterator<Item = 
 pub fn bounded<T: Copy + Into<Value>>(
     bounds: RangeInclusive<T>,
     default: Option<Setting<T>>,
+    may_be_fraction: bool,
 ) -> impl FnMut(&mut Schema) {
     move |schema| {
         for pointer in ["", "/items", &format!("/patternProperties/{CHOICES}/items")] {
@@ -41,9 +66,13 @@ pub fn bounded<T: Copy + Into<Value>>(
             number["minimum"] = (*bounds.start()).into();
             number["maximum"] = (*bounds.end()).into();
         }
+        if may_be_fraction {
+            schema.insert("type".into(), json!(["number", "array", "object"]));
+        }
         let default = match &default {
             None => return,
             Some(Setting::Fixed(number)) => (*number).into(),
+            Some(Setting::Fraction(number)) => (*number).into(),
             Some(Setting::Range(low, high)) => vec![*low, *high].into(),
             Some(Setting::Choices(numbers)) => json!({ "choices": Value::from(numbers.clone()) }),
         };

@@ -4,8 +4,8 @@ use eraft_base::types::{Index, NodeId};
 use eraft_raft::{HardState, Position};
 
 use super::shadow::{RoleKind, Shadow};
-use crate::core::words;
 use crate::statement;
+use crate::words;
 
 /// The main facts of a [`Shadow`]. Every step copies them, in case it breaks a rule.
 #[derive(Clone, Copy)]

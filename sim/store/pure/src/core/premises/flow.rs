@@ -10,7 +10,7 @@ use super::leader::Leadership;
 use super::log::ShadowLog;
 use super::shadow::{Shadow, Transition};
 use super::{ACK_DURABLE, Checked, FLOW_CONTROL, LIVENESS, LOG_MATCHING, MEMBERSHIP, SNAPSHOT};
-use crate::core::words;
+use crate::words;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {

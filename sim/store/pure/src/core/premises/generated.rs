@@ -7,10 +7,11 @@ use eraft_raft::{Effect, Input, Raft};
 
 use super::shadow::Shadow;
 use super::{Broken, Checked, PRE_VOTE};
+use crate::core::quiet;
 use crate::core::seeds::{PANIC, without_numbers};
-use crate::core::{quiet, words};
 use crate::diagnosis::Statement;
 use crate::statement;
+use crate::words;
 
 /// An input that did not occur in the run.
 #[derive(Clone)]

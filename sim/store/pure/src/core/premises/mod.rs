@@ -38,8 +38,8 @@ use std::collections::BTreeMap;
 
 use eraft_base::types::{NodeId, Term};
 
-use crate::diagnosis::{Statement, Violation};
-use crate::invariants::{Invariant, Kind, Step};
+use crate::diagnosis::Statement;
+use crate::oracles::{Invariant, Kind, Step, Violation};
 use crate::statement;
 use shadow::Shadow;
 
@@ -94,10 +94,6 @@ pub(crate) struct Premises {
 }
 
 impl Invariant for Premises {
-    fn id(&self) -> &'static str {
-        "raft.premises"
-    }
-
     fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
         let checked = match step.kind {
             Kind::Opened { raft, applied, .. } => {

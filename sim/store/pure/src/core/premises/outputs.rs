@@ -6,9 +6,9 @@ use eraft_raft::{Base, Body, Effect, Entry, HardState, Input, Timer, WriteId};
 
 use super::shadow::{RoleKind, Shadow, Transition};
 use super::{ACK_DURABLE, Broken, Checked, LIVENESS, SNAPSHOT, STATE_MACHINE_SAFETY, VOTE_ONCE};
-use crate::core::words;
 use crate::diagnosis::Statement;
 use crate::statement;
+use crate::words;
 
 /// Whether two effects are equal, apart from the write that a message waits for.
 fn is_same(one: &Effect, other: &Effect) -> bool {

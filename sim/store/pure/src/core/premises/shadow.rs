@@ -11,8 +11,8 @@ use super::{
     ACK_DURABLE, CHECK_QUORUM, Checked, ELECTION_SAFETY, FLOW_CONTROL, LOG_MATCHING, MEMBERSHIP, PRE_VOTE,
     QUORUM, READ_INDEX, SNAPSHOT, STATE_MACHINE_SAFETY, TRANSFER, VOTE_ONCE,
 };
-use crate::core::words;
 use crate::statement;
+use crate::words;
 
 const COMMIT_RULE: &str = "a follower must advance its commit index towards the leader's, but only over entries that are known to match the leader's log";
 

@@ -4,7 +4,6 @@ use eraft_messages::kv::RefusedReason;
 
 use super::{Action, Reply, Request, Says, Sessions, State};
 use crate::core::story::{Label, Story};
-use crate::core::words;
 use crate::model::steps::Narrate;
 
 /// The lane of the state machine.
@@ -57,7 +56,7 @@ impl Narrate for Sessions {
             }
             Action::Receive(reply) => {
                 let label = reply_label(reply);
-                (label.to.clone(), words::delivery(&label), Some(label))
+                (label.to.clone(), label.delivery(), Some(label))
             }
             Action::Tick => (STORE.to_owned(), "the leader's clock advances".to_owned(), None),
         };

@@ -19,7 +19,7 @@ use prost::Message as _;
 use super::workload::{Setup, client_name};
 use crate::diagnosis::Statement;
 use crate::diagnosis::words::count;
-use crate::invariants::shards::is_journal;
+use crate::oracles::shards::is_journal;
 use crate::reference::words::page_limit;
 use crate::reference::{first_page, records};
 use crate::shards::Broken;

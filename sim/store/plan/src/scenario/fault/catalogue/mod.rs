@@ -30,10 +30,11 @@ use super::entry::Requirement::{FixedMembership, ShardGroups, SpareNodes, Standa
 use super::entry::{Catalogue, Ends, Hits, Impact, Rules, catalogue, percent, seconds};
 use super::values::{Direction, RotStore, Shape, Stores};
 use crate::scenario::Target::{All, Client, Follower, Leader, Majority, Minority, Random};
+use crate::scenario::error::Invalid;
 use crate::scenario::parameters::{
     Choice, FaultParameter, Flag, Parameter, Sampled, Sampler, TIME_MS_MAX, ordinal_of,
 };
-use crate::scenario::reader::{ScenarioError, Section};
+use crate::scenario::reader::Section;
 use crate::scenario::{CommandKind, Setting, places};
 
 // Rules that several faults start from.
