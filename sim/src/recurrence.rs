@@ -4,8 +4,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use eraft_sim_cluster::reseed;
+use eraft_sim_pure::oracles::{Applies, Oracle, SIM_PANIC, Violation};
 use eraft_sim_pure::outcome::{Hit, Outcome, Verdict};
-use eraft_sim_schedulers::recurrence::{Ending, Trial, Variant};
+use eraft_sim_schedulers::recurrence::{Ending, Trial, Variant, unchecked_oracle};
 
 use crate::artifact::{Artifact, RunRequest};
 use crate::runner::{self, RunError, RunOptions, Simulate};
@@ -35,13 +36,32 @@ pub(crate) fn run(
     })
 }
 
+/// The IDs of the `recorded` faults that have not fired in `outcome`.
+pub(crate) fn missed<'a>(recorded: &'a [Hit], outcome: &Outcome) -> Vec<&'a str> {
+    // The seed decides which nodes stay unhealthy.
+    let is_missed = |hit: &&Hit| hit.stays().is_none() && !outcome.has_fired(&hit.fault);
+    recorded.iter().filter(is_missed).map(|hit| hit.fault.as_str()).collect()
+}
+
+/// The parts of `artifact` because of which no pass is evidence: those that this build lacks, and its oracle if that is off.
+pub(crate) fn obstacles(artifact: &Artifact) -> Vec<String> {
+    let is_checked = |violation: &Violation| match Oracle::named(&violation.oracle) {
+        _ if violation.diagnosis.is_premise && !artifact.scope.has_premises() => false,
+        // Every run reports a panic, and a premise may be reported under an oracle that no scenario can name.
+        Some(oracle) if oracle.id != SIM_PANIC && oracle.applies != Applies::NoCluster => {
+            artifact.plan.checks(oracle.id)
+        }
+        _ => true,
+    };
+    let unchecked = artifact.violation.iter().filter(|violation| !is_checked(violation));
+    unchecked.map(|violation| unchecked_oracle(&violation.oracle)).chain(artifact.foreign()).collect()
+}
+
 /// Compares a run with its artifact.
 pub(crate) fn trial(artifact: &Artifact, variant: Variant, outcome: &Outcome) -> Trial {
     let [then, now] = [&artifact.violation, &outcome.violation].map(|it| it.as_ref().map(|it| &it.oracle));
-    // The seed decides which nodes stay unhealthy.
-    let has_recurred = |hit: &Hit| hit.stays().is_some() || outcome.has_fired(&hit.fault);
     let ending = match outcome.verdict {
-        Verdict::Pass if artifact.hits.iter().all(has_recurred) => Ending::Pass,
+        Verdict::Pass if missed(&artifact.hits, outcome).is_empty() => Ending::Pass,
         Verdict::Pass => Ending::Vacuous,
         verdict if verdict == artifact.verdict && then == now => Ending::Recurs,
         Verdict::Vacuous => Ending::Vacuous,

@@ -60,7 +60,7 @@ enum Command {
     /// Replay every artifact in the corpus.
     Run {
         /// Number of parallel runs [default: the number of CPUs].
-        #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=1024), env = "ERAFT_JOBS")]
+        #[arg(short, long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=1024), env = "ERAFT_JOBS")]
         jobs: Option<u16>,
     },
     /// Add artifacts to the corpus. Shrink them first.
@@ -222,7 +222,7 @@ fn check(
     let search = Search { checks_fix: true, seeds: None, jobs: 1, stop: stop.clone() };
     let report = search.run_cluster(
         recurrence::variants(OTHER_SEEDS, &FIX_MOMENTS),
-        artifact.foreign(),
+        recurrence::obstacles(artifact),
         |variant| {
             Ok(recurrence::trial(
                 artifact,

@@ -6,6 +6,7 @@ use clap::Args;
 use eraft_sim_plan::scenario::Exported;
 use eraft_sim_schedulers::checks::Premises;
 use eraft_testbed_core::files::write_text;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::Failure;
 use super::overrides::Overrides;
@@ -68,12 +69,10 @@ impl Experiment {
                     let changed =
                         exported.and_then(|it| it.change(&artifact.plan, &self.overrides.set, artifact.seed));
                     (artifact.plan, artifact.scenario_text) = changed.map_err(refused)?;
-                    // Nothing says which of the faults should still fire.
-                    artifact.hits.clear();
                 }
                 if self.changes_run() && self.scenario.is_none() {
-                    // The artifact of the new run must not replace this one.
-                    artifact.scenario += "_changed";
+                    // The artifact of the new run must replace neither this one nor that of another experiment.
+                    artifact.scenario += &format!("_changed_{:04x}", xxh3_64(self.flags().as_bytes()) as u16);
                 }
                 artifact.scope = artifact.scope.and(scope);
                 artifact.plan.configuration.checks.retain(|id| scope.includes(id));

@@ -92,9 +92,16 @@ pub(super) fn execute(
         let why = "an earlier campaign is stored here; continue it with --resume, or choose another --out";
         return Err(Failure::usage(format!("{}: {why}", path.display())));
     }
+    let file = campaign.out.join(results::file_name(campaign.shard));
+    let is_ordinary = file.exists() && !results::is_continuous(&file);
+    if is_resumed && is_ordinary && State::existing_path(&campaign.out, &head).is_none() {
+        let why =
+            "these results are not those of a continuous campaign; omit --forever, or choose another --out";
+        return Err(Failure::usage(format!("{}: --resume: {why}", file.display())));
+    }
     let known = if is_resumed { State::read(&campaign.out, &head, &campaign.sources)? } else { None };
     let mut state = known.unwrap_or_default();
-    if !results::is_continuous(&campaign.out.join(results::file_name(campaign.shard))) {
+    if is_ordinary {
         fuzz::keep_earlier_results(campaign)?;
     }
     // Write immediately, so that an unwritable directory is reported before hours of runs.

@@ -302,7 +302,12 @@ pub(super) fn execute(
     campaign.done.iter().for_each(|run| coverage.add(&run.coverage));
     let mut statistics = Statistics::of(&head, &campaign.done).with_options(Some(arguments.options()));
     let mut findings = Findings::default();
-    campaign.done.iter().for_each(|run| _ = findings.add(&run.line));
+    for Run { line, .. } in &campaign.done {
+        // After a restart by the watchdog, the same output already has them.
+        if findings.add(line) && output != Output::Json && !watchdog::has_restarted() {
+            report(out, output, line, true)?;
+        }
+    }
     let each = |run: &Run| {
         statistics.add(run);
         let line = &run.line;

@@ -94,7 +94,8 @@ pub(super) fn execute(arguments: &Arguments, simulate: Simulate) -> Result<u64, 
         Artifact { original_seed, shrunk_from: old.shrunk_from, ..Artifact::new(&request, &outcome) };
     if entry.must_pass() {
         // The artifact still stands for its bug, and names only what this build knows.
-        (renewed.verdict, renewed.violation) = (old.verdict, old.violation.clone());
+        renewed.verdict = old.verdict;
+        renewed.violation.clone_from(&old.violation);
         let configuration = &mut renewed.plan.configuration;
         configuration.checks.retain(|id| eraft_sim_pure::oracles::ids().any(|known| known == id));
         configuration

@@ -119,8 +119,14 @@ pub(super) fn execute(
     arguments.records.check(path)?;
     if experiment.changes_run() {
         let Arguments { until, records, .. } = arguments;
-        let run =
-            super::run::Single { until: *until, records, directory: &experiment.out, details: false, output };
+        let run = super::run::Single {
+            recorded: &artifact.hits,
+            until: *until,
+            records,
+            directory: &experiment.out,
+            details: false,
+            output,
+        };
         return run.execute(&request, replay_command(path) + &experiment.flags(), simulate, out);
     }
     let trace = arguments.records.trace.clone();

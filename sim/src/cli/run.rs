@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use eraft_sim_pure::diagnosis::report;
-use eraft_sim_pure::outcome::{Outcome, Verdict};
+use eraft_sim_pure::outcome::{Hit, Outcome, Verdict, Violation};
 use eraft_testbed_core::digest::hex;
 
 use super::output::{self, Output};
@@ -63,12 +63,21 @@ pub(super) fn execute(
     let request = source.request(arguments.seed, arguments.mutant.as_deref());
     let Arguments { until, records, details, .. } = arguments;
     let output = Output::or_default(arguments.output);
-    let run = Single { until: *until, records, directory: &arguments.out, details: *details, output };
+    let run = Single {
+        recorded: &[],
+        until: *until,
+        records,
+        directory: &arguments.out,
+        details: *details,
+        output,
+    };
     run.execute(&request, request.command(), simulate, out)
 }
 
 /// How a single run is made and reported.
 pub(super) struct Single<'a> {
+    /// The faults that have fired in the run from which this one is derived. A pass without them shows nothing.
+    pub recorded: &'a [Hit],
     pub until: Option<Until>,
     pub records: &'a Records,
     /// The directory for its artifact.
@@ -88,7 +97,16 @@ impl Single<'_> {
     ) -> Result<u8, Failure> {
         let until_ms = self.until.map(Until::millis);
         let options = RunOptions { trace: self.records.trace.clone(), until_ms, ..RunOptions::default() };
-        let outcome = runner::run(simulate, request, &options)?;
+        let mut outcome = runner::run(simulate, request, &options)?;
+        let missed = crate::recurrence::missed(self.recorded, &outcome);
+        if outcome.verdict == Verdict::Pass && outcome.is_complete && !missed.is_empty() {
+            let message = format!(
+                "the recorded faults no longer all fire: {}; add --seeds 0..100 to try other timings",
+                missed.join(", ")
+            );
+            outcome.verdict = Verdict::Vacuous;
+            outcome.violation = Some(Violation::new("vacuous", message));
+        }
         self.records.write_history(&outcome)?;
         let state = self.until.map(|until| until.state(simulate, request)).transpose()?;
         if let Some(state) = state.as_ref().filter(|_| !outcome.is_complete && outcome.violation.is_none()) {

@@ -248,8 +248,10 @@ impl<'a> Failure<'a> {
                 });
             let mut events =
                 self.latest(attempts, ATTEMPTS_MAX, &format!("requests and replies of {client}"));
+            let answerer = calls::last_answerer(self.scene, operation.lane, operation.begin..=end);
+            let answerer = answerer.map(|node| format!(" [answered by {node}]")).unwrap_or_default();
             let text = format!(
-                "{client} has the disputed result of a call from {}: {}",
+                "{client} has the disputed result of a call from {}: {}{answerer}",
                 seconds(operation.begin / 1_000),
                 operation.text
             );
@@ -583,6 +585,12 @@ mod tests {
         let events =
             Failure::new(&scene, "kv.linearizable", subjects, None, &operations).events(Log::default(), &[]);
         let texts: Vec<String> = events.into_iter().map(|event| event.text).collect();
-        assert_eq!(texts, ["n1 answers c1: wrong", "c1 has the disputed result of a call from 0.000 s: get"]);
+        assert_eq!(
+            texts,
+            [
+                "n1 answers c1: wrong",
+                "c1 has the disputed result of a call from 0.000 s: get [answered by n1]"
+            ]
+        );
     }
 }

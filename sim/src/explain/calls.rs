@@ -29,6 +29,15 @@ pub(super) fn attempts(
     flights.map(|flight| describe(scene, flight)).collect()
 }
 
+/// The node whose reply was the last to reach the client in `lane` during `period`.
+pub(super) fn last_answerer(scene: &Scene, lane: usize, period: RangeInclusive<u64>) -> Option<&str> {
+    let is_reply =
+        |it: &&Flight| scene.kinds.word(it.kind) == "reply" && scene.kinds.word(it.fate) == "delivered";
+    let replies =
+        scene.flights.iter().filter(|it| it.to == lane && period.contains(&it.ended)).filter(is_reply);
+    replies.max_by_key(|it| it.ended).map(|it| scene.lanes.word(it.from))
+}
+
 /// The requests that the process of `node` has received and not answered before `until`.
 pub(super) fn open_requests<'a>(scene: &'a Scene, node: &str, until: u64) -> Vec<&'a Flight> {
     let is_node = |lane| scene.lanes.word(lane) == node;

@@ -490,6 +490,37 @@ fn artifact_starts_experiments() {
 }
 
 #[test]
+fn experiment_is_no_evidence_without_the_recorded_faults_or_oracle() {
+    let directory = tempfile::tempdir().unwrap();
+    let out = directory.path().to_str().unwrap();
+    let scenario = format!("{out}/late.toml");
+    // The fault waits for the first election, whose leader then commits without a quorum.
+    let fault = "{ after = 'election', action = 'node.pause', target = 'there', duration_ms = 5 }";
+    std::fs::write(
+        &scenario,
+        format!("faults = [{fault}]\nphases.safety_ms = 2000\nphases.heal = 'all'\nrandom_faults.kinds = []"),
+    )
+    .unwrap();
+    let mutant = "replication.quorum_off_by_one";
+    let first =
+        lines(&eraft_sim(&["run", &scenario, "--mutant", mutant, "--out", out, "-o", "json"])).remove(0);
+    let (found, oracle) =
+        (first["artifact"].as_str().unwrap(), first["violation"]["oracle"].as_str().unwrap());
+    let code = |flags: &[&str]| {
+        eraft_sim(&[&["replay", found, "--out", out, "--mutant", "none"], flags].concat())
+            .status
+            .code()
+            .unwrap()
+    };
+    let check = ["--check-fix", "--seeds", "0..2"];
+    let (never, skip) = (["--set", "faults.0.after=snapshot"], ["--skip", oracle]);
+    assert_eq!([code(&[]), code(&never)], [0, 5]);
+    assert_eq!([&[][..], &never, &skip].map(|flags| code(&[&check, flags].concat())), [0, 125, 125]);
+    let run = |flags: &[&str]| eraft_sim(&[&["run", &scenario, "--out", out], flags].concat()).status.code();
+    assert_eq!([run(&[]), run(&never)], [Some(0), Some(5)]);
+}
+
+#[test]
 fn history_in_place_of_an_artifact_or_scenario_is_sent_to_the_checker() {
     let directory = tempfile::tempdir().unwrap();
     let history = directory.path().join("history.jsonl").display().to_string();

@@ -314,6 +314,27 @@ fn continuous_campaign_resumes_with_its_printed_command() {
 }
 
 #[test]
+fn resume_shows_earlier_findings_and_keeps_them_from_a_continuous_campaign() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("s.toml"), "phases.safety_ms = 1000").unwrap();
+    let campaign = "fuzz s.toml --seeds 0..2 --mutant replication.quorum_off_by_one --keep-going";
+    sim(directory.path(), campaign, 1);
+    let refused = sim(directory.path(), "fuzz s.toml --forever --resume --seconds 1", 2);
+    assert!(refused.contains("not those of a continuous campaign"), "{refused}");
+    let resumed = sim(directory.path(), &format!("{campaign} --resume"), 1);
+    assert!(resumed.contains("cargo sim replay "), "{resumed}");
+}
+
+#[test]
+fn ack_durable_names_the_follower_that_has_acknowledged_too_early() {
+    let directory = tempfile::tempdir().unwrap();
+    let scenario = "phases.safety_ms = 2000\nchecks.oracles = 'raft.ack_durable'\nnode.n2.disk.latency_ms = 50\nnode.n3.disk.latency_ms = 50";
+    std::fs::write(directory.path().join("s.toml"), scenario).unwrap();
+    let failed = sim(directory.path(), "run s.toml --mutant disk.reply_before_sync", 1);
+    assert!(failed.contains("which is not on the disk of"), "{failed}");
+}
+
+#[test]
 fn default_campaign_applies_set_to_its_scenarios() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();

@@ -158,7 +158,11 @@ impl Search {
         let seeds = self.seeds.clone().or(artifact.seed.map(|_| usual)).unwrap_or_default();
         let seeds = artifact.seed.filter(|_| self.checks_fix).into_iter().chain(seeds);
         let variants = seeds.map(|seed| Variant { seed: Some(seed), from_ms: None }).collect();
-        self.run(variants, needed as usize, Vec::new(), |variant| Ok(run(variant)))
+        let (scope, violation) = (artifact.counterexample.scope(), &artifact.violation);
+        let is_checked =
+            scope.includes(&violation.oracle) && (scope.has_premises() || !violation.diagnosis.is_premise);
+        let unmatched = Vec::from_iter((!is_checked).then(|| unchecked_oracle(&violation.oracle)));
+        self.run(variants, needed as usize, unmatched, |variant| Ok(run(variant)))
     }
 
     /// Runs the `variants` of a cluster's artifact. `unmatched` lists the parts of its plan that this build does not know.
@@ -252,7 +256,7 @@ impl Report {
             Conclusion::Absent => "absent from these runs".to_owned(),
             Conclusion::Unknown if self.interrupted => "unknown".to_owned(),
             Conclusion::Unknown if has_other || !self.unmatched.is_empty() => {
-                "unknown: the failure did not recur, but runs failed otherwise or missed a part of the plan"
+                "unknown: the failure did not recur, but runs failed otherwise, or missed a part of the plan or of its checks"
                     .to_owned()
             }
             Conclusion::Unknown => format!(
@@ -267,6 +271,11 @@ impl Report {
         }
         facts
     }
+}
+
+/// Explains why no run can show that a failure of `oracle` is gone.
+pub fn unchecked_oracle(oracle: &str) -> String {
+    format!("the check by which {oracle} failed is switched off; omit the option that skips it")
 }
 
 /// Says how rare a failure must be to escape the seeds of `runs`: the upper end of the 95% confidence interval of its rate.

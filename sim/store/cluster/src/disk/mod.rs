@@ -287,11 +287,6 @@ impl DiskSim {
         self.devices().values().map(|device| device.writes_so_far()).sum()
     }
 
-    /// The counters summed over all disks.
-    pub fn counters_total(&self) -> DiskCounters {
-        self.counters_where(|_| true)
-    }
-
     /// The counters summed over the disks of the nodes that `is_meant` selects.
     pub fn counters_where(&self, is_meant: impl Fn(NodeId) -> bool) -> DiskCounters {
         let mut total = DiskCounters::default();

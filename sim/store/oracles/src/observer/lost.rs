@@ -167,11 +167,6 @@ impl Watcher {
         is_possible.then(|| state.rewind(place, kept.index, (since, self.time.elapsed()), |_| true))
     }
 
-    /// Like [`Self::shards_are_lost`], for a group without shards.
-    pub fn group_is_lost(&self, group: GroupId) {
-        self.shards_are_lost(group, &BTreeSet::new());
-    }
-
     /// Notes that `group` starts again without its `shards`. The Raft invariants check it as a new group.
     pub fn shards_are_lost(&self, group: GroupId, shards: &BTreeSet<ShardId>) -> Loss {
         let (state, now) = (&mut *self.lock(), self.time.elapsed());

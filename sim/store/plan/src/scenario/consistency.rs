@@ -70,7 +70,7 @@ pub(super) fn complete(file: &mut File, root: &Section<'_>, has_steps: bool) -> 
     }
     check_workload(workload)?;
     if let Some(rate) = workload.arrivals_per_second.filter(|_| !is_written("workload", "operations")) {
-        let each = rate / workload.clients.low().max(1) as f64 * phases.safety_ms.high() as f64 / 1e3;
+        let each = rate.0 / workload.clients.low().max(1) as f64 * phases.safety_ms.high() as f64 / 1e3;
         let ample =
             ample_operations(each).map_err(|why| Invalid::at(&["workload", "arrivals_per_second"], why))?;
         workload.operations = Setting::Fixed(ample);

@@ -12,6 +12,9 @@ use crate::schedule::{FaultEvent, Plan};
 const PREFACE: &str = "# The plan of an artifact. Each seed draws its own client operations, steps stay as they were written, and the\n\
                        # buggify points share their probabilities.\n";
 
+/// A shrunk plan may have a single operation at the right moment. Newly sampled ones need a few more to meet its faults.
+const OPERATIONS_MIN: usize = 10;
+
 /// A plan as the text of a valid scenario.
 pub struct Exported {
     pub text: String,
@@ -38,7 +41,8 @@ fn settings(plan: &Plan, mut root: Table) -> Table {
     root.retain(|key, _| !["faults", "random_faults", "buggify", "checks", "sweep"].contains(&key));
     let mut configuration = plan.configuration.clone();
     let longest = plan.operations.iter().map(Vec::len).max();
-    configuration.workload.operations = longest.unwrap_or(0) as u64;
+    configuration.workload.operations =
+        longest.map_or(0, |longest| if longest == 0 { 0 } else { longest.max(OPERATIONS_MIN) }) as u64;
     configuration.workload.keys = configuration.workload.keys.max(1);
     let mut sections = table_of(&configuration);
     let has_keys = configuration.cluster.ctrlers == 0 || configuration.cluster.groups > 0;

@@ -10,7 +10,7 @@ use super::parameters::{AT_MS, DURATION_MS, MEAN_INTERVAL_MS, WITHIN_MS};
 #[cfg(test)]
 use super::schema::{catalogues as schema, transforms::of, transforms::without_default};
 use super::setting::{Setting, section};
-use super::values::{Latency, Later, OneOrMany, Within, table};
+use super::values::{Latency, Later, OneOrMany, Rate, Within, table};
 
 table! {
     /// A scenario of eraft-sim: the cluster, workload, faults and checks of a run. Every key has a default.
@@ -142,7 +142,7 @@ section! {
         cas: u64 = 10, 0 => 1_000;
     } fixed {
         /// Makes the clients open-loop: together they start this many operations a second on average, without waiting for earlier ones. `think_ms` and `pipeline` then apply only after the faults, and `operations` defaults to enough for `safety_ms`.
-        arrivals_per_second: Option<f64>;
+        arrivals_per_second: Option<Rate>;
     }
 }
 

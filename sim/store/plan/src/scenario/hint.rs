@@ -32,7 +32,7 @@ fn number(key: &str, text: &str, is_whole: bool) -> Option<f64> {
     };
     // Round away floating-point error, so that 29% is 0.29.
     let number = (number * 1e6).round() / 1e6;
-    (number.is_finite() && number >= 0.0 && (!is_whole || number.fract() == 0.0)).then_some(number)
+    ((0.0..1e15).contains(&number) && (!is_whole || number.fract() == 0.0)).then_some(number)
 }
 
 #[cfg(test)]

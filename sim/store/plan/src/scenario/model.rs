@@ -85,12 +85,6 @@ impl Model {
             (protocol.check_quorum, Extension::CheckQuorum),
             (protocol.leader_stickiness, Extension::LeaderStickiness),
         ];
-        let arrivals_per_second = file.workload.arrivals_per_second;
-        if let Some(Err(why)) =
-            arrivals_per_second.map(|rate| super::setting::check_bounds(rate, &(0.01..=1e6)))
-        {
-            return Err(Invalid::at(&["workload", "arrivals_per_second"], why));
-        }
         Ok(Self {
             disabled: switches
                 .into_iter()
@@ -105,7 +99,7 @@ impl Model {
             network: Fractions::of(&network.latency_ms, &network.jitter_ms),
             disk: Fractions::of(&disk.latency_ms, &disk.jitter_ms),
             measure_from: Duration::from_millis(file.phases.measure_from_ms.map_or(0, |from| from.0)),
-            arrivals_per_second,
+            arrivals_per_second: file.workload.arrivals_per_second.map(|rate| rate.0),
             nodes: nodes::settings(&file.node, largest.map(|(cluster, _)| cluster))?,
         })
     }

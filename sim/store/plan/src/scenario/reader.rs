@@ -29,7 +29,8 @@ pub(super) fn with_root<T>(
         let span = error.span().unwrap_or(0..0);
         let message = error.message().replace('\n', "; ");
         let cause = text::lookalike(text, span.start).map(str::to_owned);
-        let cause = cause.or_else(|| text::number(text, span.start));
+        let cause =
+            cause.or_else(|| text::number(text, span.start)).or_else(|| text::unquoted(text, span.start));
         let cause = cause.map_or_else(String::new, |why| format!("; {why}"));
         ScenarioError::new(file, text, span, "", &format!("not TOML: {message}{cause}"))
     })?;

@@ -36,6 +36,12 @@ pub fn read(path: &Path) -> Result<String, String> {
     if text.trim_ascii().is_empty() {
         return Err(format!("{file}: the file is empty; `{} new NAME` writes one to begin with", program()));
     }
+    if text.trim_start().starts_with('{') && advice_for_history(&text).is_none() {
+        return Err(format!(
+            "{file}: this is JSON, not a scenario; `{} replay` takes an artifact",
+            program()
+        ));
+    }
     advice_for_history(&text).map_or(Ok(text), |advice| Err(format!("{file}: {advice}")))
 }
 
@@ -121,6 +127,16 @@ pub(super) fn number(text: &str, place: usize) -> Option<String> {
     Some(format!("write `{} = {number}`", excerpt(key)))
 }
 
+/// Suggests quotes if the line at `place` looks like `action = node.kill`.
+pub(super) fn unquoted(text: &str, place: usize) -> Option<String> {
+    let (key, value) = line_at(text, place)?.split('#').next()?.split_once('=')?;
+    let (key, value) = (key.trim(), value.trim());
+    let is_word =
+        value.starts_with(|it: char| it.is_ascii_alphabetic()) && !value.contains(['"', '\'', '\\']);
+    (is_word && value.parse::<toml::Value>().is_err())
+        .then(|| format!("write `{} = \"{}\"`", excerpt(key), excerpt(value)))
+}
+
 fn line_at(text: &str, place: usize) -> Option<&str> {
     let start = text.get(..place)?.rfind('\n').map_or(0, |newline| newline + 1);
     text.get(start..)?.lines().next()
@@ -152,6 +168,7 @@ mod tests {
             (latin, ":2: the byte 0xe9 is not valid UTF-8; save the file as UTF-8"),
             (utf16(&[0x23, 0x0a]), ":1: the text has a NUL byte"),
             (utf16(&[0xfeff, 0x23, 0x0a, 0x23, 0xd800, 0x0a]), ":2: the text is not valid UTF-16"),
+            (b"{\n}".to_vec(), "`cargo sim replay` takes an artifact"),
             (utf16(&[0xfeff, 0x0a]), ": the file is empty"),
         ] {
             let file = tempfile::NamedTempFile::new().unwrap();
@@ -195,6 +212,7 @@ mod tests {
             ("name = \"x\"\rabout = \"y\"\r", "as on an old Mac"),
             ("ｎame = \"x\"\n", "full-width"),
             ("[phases]\nsafety_ms = 5s # long\n", "write `safety_ms = 5000`"),
+            ("[[faults]]\naction=node.kill\n", "write `action = \"node.kill\"`"),
             ("[cluster]\nnodes = 3..5\n", "write `nodes = [3, 5]`"),
         ] {
             let error = Scenario::parse("s.toml", text).unwrap_err().to_string();

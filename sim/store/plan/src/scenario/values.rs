@@ -70,6 +70,22 @@ impl<'de> Deserialize<'de> for Latency {
     }
 }
 
+/// Events per second.
+#[derive(Clone, Copy, Debug, PartialEq)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline, description = ""))]
+pub(super) struct Rate(#[cfg_attr(test, schemars(range(min = Rate::MIN, max = Rate::MAX)))] pub f64);
+
+impl Rate {
+    const MIN: f64 = 0.01;
+    const MAX: f64 = 1e6;
+}
+
+impl<'de> Deserialize<'de> for Rate {
+    fn deserialize<D: Deserializer<'de>>(reader: D) -> Result<Self, D::Error> {
+        read_within(reader, &(Self::MIN..=Self::MAX)).map(Self)
+    }
+}
+
 /// A list of texts, or a single text in its place.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct OneOrMany(pub Vec<String>);

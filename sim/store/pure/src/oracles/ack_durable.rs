@@ -3,11 +3,12 @@
 //! (dissertation, section 10.2.1). A node applies only entries that are durable on its own disk.
 
 use eraft_base::types::{Index, NodeId};
-use eraft_raft::{Body, Effect};
+use eraft_raft::{Body, Effect, Raft, Role};
 
 use super::facts::members_before;
 use super::{Invariant, Kind, RAFT_ACK_DURABLE, Step, Violation};
 use crate::assumptions::{Decision, Quorums};
+use crate::diagnosis::Statement;
 use crate::statement;
 
 /// Compares acknowledgements and commits with the disks.
@@ -19,6 +20,24 @@ pub struct AckDurable {
 /// The nodes on which the log with `prefix` is durable up to `index`.
 fn holders(step: &Step<'_>, index: Index, prefix: u64) -> Vec<NodeId> {
     step.facts.nodes.iter().filter(|(_, node)| node.holds(index, prefix)).map(|(id, _)| *id).collect()
+}
+
+/// Names the followers that `leader` counts for `index`, although their disks lack that entry.
+fn with_false_witnesses(
+    mut message: Statement,
+    leader: &Raft,
+    index: Index,
+    holds: impl Fn(NodeId) -> bool,
+) -> Statement {
+    let Role::Leader(role) = leader.role() else { return message };
+    for (node, progress) in &role.progress {
+        if *node != leader.id() && progress.matched >= index && !holds(*node) {
+            let sentence =
+                format!("the leader counts {node} for entry {index}, which is not on the disk of {node}");
+            message = message.about(node).evidence([sentence]);
+        }
+    }
+    message
 }
 
 impl AckDurable {
@@ -94,7 +113,7 @@ impl Invariant for AckDurable {
                         return Err(step.violation(
                             RAFT_ACK_DURABLE,
                             "committed without a durable quorum",
-                            message,
+                            with_false_witnesses(message, raft, commit, holds),
                         ));
                     }
                 }

@@ -374,10 +374,3 @@ pub fn members_before<'a>(raft: &'a Raft, effects: &[Effect]) -> &'a Membership 
     let next = appended(effects).find(|entry| matches!(entry.payload, Payload::Membership(_)));
     next.map_or_else(|| raft.membership(), |next| raft.log().membership_at(next.index.previous()))
 }
-
-/// Whether a quorum of `membership` holds the log with this prefix at `index` on disk.
-pub fn quorum_holds(facts: &Facts, membership: &Membership, index: Index, prefix: u64) -> bool {
-    eraft_raft::quorum::is_quorum(membership, |node| {
-        facts.nodes.get(&node).is_some_and(|facts| facts.holds(index, prefix))
-    })
-}

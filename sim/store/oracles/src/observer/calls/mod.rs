@@ -74,11 +74,6 @@ impl Calls {
         }
     }
 
-    /// Whether a machine has served another group or cluster at any time since `begun`.
-    pub fn had_foreign_node(&self, begun: Moment) -> bool {
-        self.foreign_until.values().any(|until| *until >= begun)
-    }
-
     /// Whether every machine of some group has served another group or cluster since `begun`.
     pub fn had_foreign_group(&self, begun: Moment) -> bool {
         let was_foreign = |node| self.foreign_until.get(node) >= Some(&begun);
