@@ -60,8 +60,13 @@ pub(crate) fn obstacles(artifact: &Artifact) -> Vec<String> {
 /// Compares a run with its artifact.
 pub(crate) fn trial(artifact: &Artifact, variant: Variant, outcome: &Outcome) -> Trial {
     let [then, now] = [&artifact.violation, &outcome.violation].map(|it| it.as_ref().map(|it| &it.oracle));
+    let is_idle = |oracle: &String| {
+        artifact.plan.checks(oracle) && outcome.judged.get(oracle).is_none_or(|checks| *checks == 0)
+    };
     let ending = match outcome.verdict {
-        Verdict::Pass if missed(&artifact.hits, outcome).is_empty() => Ending::Pass,
+        Verdict::Pass if missed(&artifact.hits, outcome).is_empty() && !then.is_some_and(is_idle) => {
+            Ending::Pass
+        }
         Verdict::Pass => Ending::Vacuous,
         verdict if verdict == artifact.verdict && then == now => Ending::Recurs,
         Verdict::Vacuous => Ending::Vacuous,

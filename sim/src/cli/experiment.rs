@@ -57,6 +57,9 @@ impl Experiment {
                     "--set and --scenario apply only to simulated clusters; omit them".to_owned(),
                 ));
             }
+            AnyArtifact::Steps(artifact) if artifact.seed.is_none() && !scope.skipped().is_empty() => {
+                return Err(refused("--skip does not apply to a model; omit it".to_owned()));
+            }
             AnyArtifact::Steps(artifact) => {
                 artifact.mutant = mutant.unwrap_or(artifact.mutant.take());
                 artifact.counterexample.restrict(scope);
@@ -69,6 +72,8 @@ impl Experiment {
                     let changed =
                         exported.and_then(|it| it.change(&artifact.plan, &self.overrides.set, artifact.seed));
                     (artifact.plan, artifact.scenario_text) = changed.map_err(refused)?;
+                    let faults = &artifact.plan.faults;
+                    artifact.hits.retain(|hit| faults.iter().any(|fault| fault.id == hit.fault));
                 }
                 if self.changes_run() && self.scenario.is_none() {
                     // The artifact of the new run must replace neither this one nor that of another experiment.

@@ -104,11 +104,16 @@ pub(super) struct Ci {
 }
 
 impl Ci {
-    /// Creates the directories of the reports and checks that they are writable, so that no campaign runs in vain.
+    /// Creates the directories of the reports and checks that they are writable, so that no campaign runs in vain. Deletes
+    /// earlier reports, which CI would take for those of a campaign that has ended with an error.
     pub(super) fn prepare(&self) -> Result<(), Failure> {
         for path in self.junit.iter().chain(&self.summary) {
             path.parent().map_or(Ok(()), create_directory)?;
             check_writable(path)?;
+            if path.symlink_metadata().is_ok_and(|file| file.is_file()) {
+                std::fs::remove_file(path)
+                    .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
+            }
         }
         Ok(())
     }
@@ -331,6 +336,8 @@ pub(super) fn execute(
     };
     bar.finish_and_clear();
     if let Some(Failure { code, message }) = trouble {
+        // The reports may be on another disk. If they fail too, the first error says more.
+        _ = arguments.ci.tell(&runs, &summary, &statistics);
         let message =
             format!("{message}; the campaign stopped after {} runs; continue it with --resume", counted.0);
         return Err(Failure { code, message });

@@ -29,12 +29,12 @@ pub(super) struct Arguments {
 }
 
 pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failure> {
+    arguments.ci.prepare()?;
     let (head, runs, lacking) = merge(&arguments.directories)?;
     if let Some(build) = results::common_build(&arguments.directories)?.filter(|it| *it != Build::current()) {
         let warning = format!("eraft-sim: warning: these are the results of {build}, not of this build");
         output::line(&mut Stream(std::io::stderr()), warning)?;
     }
-    arguments.ci.prepare()?;
     let summary = Summary { is_interrupted: !lacking.is_empty(), ..summarise(&head, &runs) };
     let options = arguments.directories.iter().find_map(|it| results::options_in(it).transpose());
     let statistics = Statistics::of(&head, &runs).with_options(options.transpose()?);

@@ -10,6 +10,9 @@ pub(crate) const FINDINGS_MAX: usize = 200;
 /// This many runs of a finding get an artifact, because some shrink better than others.
 const ARTIFACTS_MAX: u64 = 3;
 
+/// A summary shows this much of a fingerprint.
+const KIND_CHARS_MAX: usize = 80;
+
 /// The runs that have the same verdict and fingerprint.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Finding {
@@ -27,8 +30,16 @@ impl Finding {
 
     /// Describes it in a line of a summary.
     pub fn summary(&self) -> String {
-        let Line { scenario, seed, .. } = &self.first;
-        format!("{} in {}, first in {scenario} with seed {seed}", self.oracle(), count(self.runs, "run"))
+        let Line { scenario, seed, violation, .. } = &self.first;
+        // One oracle can have several findings.
+        let kind =
+            violation.as_ref().and_then(|it| it.fingerprint.strip_prefix(&it.oracle)).unwrap_or_default();
+        let kind: String = kind.chars().take(KIND_CHARS_MAX).collect();
+        format!(
+            "{} in {}, first in {scenario} with seed {seed}{kind}",
+            self.oracle(),
+            count(self.runs, "run")
+        )
     }
 }
 

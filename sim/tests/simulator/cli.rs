@@ -514,10 +514,43 @@ fn experiment_is_no_evidence_without_the_recorded_faults_or_oracle() {
     };
     let check = ["--check-fix", "--seeds", "0..2"];
     let (never, skip) = (["--set", "faults.0.after=snapshot"], ["--skip", oracle]);
-    assert_eq!([code(&[]), code(&never)], [0, 5]);
+    assert_eq!([code(&[]), code(&never), code(&["--set", "faults=[]"])], [0, 5, 0]);
     assert_eq!([&[][..], &never, &skip].map(|flags| code(&[&check, flags].concat())), [0, 125, 125]);
     let run = |flags: &[&str]| eraft_sim(&[&["run", &scenario, "--out", out], flags].concat()).status.code();
     assert_eq!([run(&[]), run(&never)], [Some(0), Some(5)]);
+}
+
+#[test]
+fn check_fix_is_unknown_if_the_recorded_oracle_has_nothing_to_check() {
+    let directory = tempfile::tempdir().unwrap();
+    let out = directory.path().to_str().unwrap();
+    let scenario = format!("{out}/lossy.toml");
+    std::fs::write(&scenario, "network.loss = 0.2\nworkload.deadline_ms = 9000\nphases.heal = 'all'")
+        .unwrap();
+    let first = lines(&eraft_sim(&["run", &scenario, "--mutant", "kv.no_dedup", "--out", out, "-o", "json"]))
+        .remove(0);
+    let check = ["replay", first["artifact"].as_str().unwrap(), "--check-fix", "--seeds", "0..1"];
+    let code = |flags: &[&str]| eraft_sim(&[&check, flags].concat()).status.code().unwrap();
+    assert_eq!([code(&["--mutant", "none"]), code(&["--set", "workload.clients=0"])], [0, 125]);
+}
+
+#[test]
+fn scheduler_steps_do_not_pass_without_the_check_that_ended_them() {
+    let directory = tempfile::tempdir().unwrap();
+    eraft_sim(&["core", "--mutant", "election.vote_twice", "--out", directory.path().to_str().unwrap()]);
+    let found = std::fs::read_dir(&directory).unwrap().next().unwrap().unwrap().path();
+    let output = eraft_sim(&["replay", found.to_str().unwrap(), "--no-premises"]);
+    assert_eq!(output.status.code(), Some(5), "{output:?}");
+    assert!(text(&output.stdout).contains("add --seeds"), "{output:?}");
+}
+
+#[test]
+fn refused_merge_leaves_no_earlier_report() {
+    let directory = tempfile::tempdir().unwrap();
+    let junit = directory.path().join("junit.xml");
+    std::fs::write(&junit, "all passed").unwrap();
+    refused(&["merge", directory.path().to_str().unwrap(), "--junit", junit.to_str().unwrap()], 2);
+    assert!(!junit.exists());
 }
 
 #[test]

@@ -44,6 +44,13 @@ fn is_zero(knob: &u32) -> bool {
 }
 
 impl StepArtifact {
+    /// Whether its steps are still checked for the violation that they have shown.
+    pub fn checks_its_violation(&self) -> bool {
+        let scope = self.counterexample.scope();
+        scope.includes(&self.violation.oracle)
+            && (scope.has_premises() || !self.violation.diagnosis.is_premise)
+    }
+
     /// Replays `counterexample` and returns its artifact together with the replay, or `None` if it does not fail.
     /// `mutant` is the ID of the mutant in `mutants`.
     pub fn new(

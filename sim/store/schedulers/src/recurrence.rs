@@ -48,7 +48,7 @@ pub enum Ending {
     Recurs,
     /// Another violation or an undecided check, either of which may hide the recorded failure.
     Other,
-    /// A scripted fault or a recorded step did not happen.
+    /// A recorded fault or step did not happen, or the recorded oracle had nothing to check.
     Vacuous,
     Pass,
 }
@@ -122,6 +122,9 @@ pub struct Report {
     /// The number of runs that have to pass.
     #[serde(skip)]
     passes_min: usize,
+    /// Whether there are no other seeds to try.
+    #[serde(skip)]
+    is_of_model: bool,
 }
 
 /// How the runs are made.
@@ -158,11 +161,11 @@ impl Search {
         let seeds = self.seeds.clone().or(artifact.seed.map(|_| usual)).unwrap_or_default();
         let seeds = artifact.seed.filter(|_| self.checks_fix).into_iter().chain(seeds);
         let variants = seeds.map(|seed| Variant { seed: Some(seed), from_ms: None }).collect();
-        let (scope, violation) = (artifact.counterexample.scope(), &artifact.violation);
-        let is_checked =
-            scope.includes(&violation.oracle) && (scope.has_premises() || !violation.diagnosis.is_premise);
-        let unmatched = Vec::from_iter((!is_checked).then(|| unchecked_oracle(&violation.oracle)));
-        self.run(variants, needed as usize, unmatched, |variant| Ok(run(variant)))
+        let unchecked =
+            (!artifact.checks_its_violation()).then(|| unchecked_oracle(&artifact.violation.oracle));
+        let report =
+            self.run(variants, needed as usize, Vec::from_iter(unchecked), |variant| Ok(run(variant)))?;
+        Ok(Report { is_of_model: artifact.seed.is_none(), ..report })
     }
 
     /// Runs the `variants` of a cluster's artifact. `unmatched` lists the parts of its plan that this build does not know.
@@ -172,7 +175,7 @@ impl Search {
         unmatched: Vec<String>,
         run: impl Fn(Variant) -> Result<Trial, Failure> + Sync,
     ) -> Result<Report, Failure> {
-        let passes_min = if self.checks_fix { PASSES_MIN.min(variants.len().div_ceil(2)) } else { 1 };
+        let passes_min = PASSES_MIN.min(variants.len().div_ceil(2));
         self.run(variants, passes_min, unmatched, run)
     }
 
@@ -206,7 +209,7 @@ impl Search {
             (0, 0) if has_evidence => Conclusion::Absent,
             (0, _) => Conclusion::Unknown,
         };
-        Ok(Report { bug, unmatched, runs, interrupted, passes_min })
+        Ok(Report { bug, unmatched, runs, interrupted, passes_min, is_of_model: false })
     }
 }
 
@@ -259,8 +262,11 @@ impl Report {
                 "unknown: the failure did not recur, but runs failed otherwise, or missed a part of the plan or of its checks"
                     .to_owned()
             }
+            Conclusion::Unknown if self.is_of_model => {
+                "unknown: the recorded steps no longer all happen; check the model again with `cargo sim model`".to_owned()
+            }
             Conclusion::Unknown => format!(
-                "unknown: the recorded faults or steps no longer all happen, so {} would have to pass; pass more --seeds, or \
+                "unknown: the recorded faults, steps or checks no longer all happen, so {} would have to pass; pass more --seeds, or \
                  search for the failure again",
                 count(self.passes_min as u64, "complete run")
             ),

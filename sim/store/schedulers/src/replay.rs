@@ -89,8 +89,9 @@ pub fn replay(
         Output::Json => output::json(out, &report)?,
         Output::Table | Output::Plain => output::facts(out, &facts(finding, &report))?,
     }
-    // A violation may have been behind a step that was skipped.
-    let is_open = report.run.verdict == Verdict::Pass && !report.skipped.is_empty();
+    // A violation may have been behind a step that was skipped, or may follow the last one, at which the recorded check ended the run.
+    let is_open = report.run.verdict == Verdict::Pass
+        && (!report.skipped.is_empty() || !finding.checks_its_violation());
     Ok((u8::from(!report.digest_same), if is_open { Verdict::Vacuous } else { report.run.verdict }))
 }
 
@@ -111,7 +112,13 @@ fn facts(finding: &StepArtifact, report: &Report) -> Vec<(&'static str, String)>
     }
     facts.push(("digest check", word(report.digest_same).to_owned()));
     facts.push(("violation check", word(report.violation_same).to_owned()));
-    if !report.violation_same {
+    if !report.violation_same && !finding.checks_its_violation() {
+        let seeds = finding.seed.map(|seed| format!("; add --seeds {seed} to run on")).unwrap_or_default();
+        facts.push((
+            "inconclusive",
+            format!("the steps end where the check that is now skipped had failed{seeds}"),
+        ));
+    } else if !report.violation_same {
         let (oracle, message) = (&finding.violation.oracle, &finding.violation.message);
         facts.push(("no longer fails with", format!("{oracle}: {message}")));
     }
