@@ -4,7 +4,6 @@ use std::ops::Range;
 use std::time::Duration;
 
 use eraft_sim_cluster::reseed;
-use eraft_sim_pure::oracles::{Applies, Oracle, SIM_PANIC, Violation};
 use eraft_sim_pure::outcome::{Hit, Outcome, Verdict};
 use eraft_sim_schedulers::recurrence::{Ending, Trial, Variant, unchecked_oracle};
 
@@ -43,18 +42,15 @@ pub(crate) fn missed<'a>(recorded: &'a [Hit], outcome: &Outcome) -> Vec<&'a str>
     recorded.iter().filter(is_missed).map(|hit| hit.fault.as_str()).collect()
 }
 
-/// The parts of `artifact` because of which no pass is evidence: those that this build lacks, and its oracle if that is off.
-pub(crate) fn obstacles(artifact: &Artifact) -> Vec<String> {
-    let is_checked = |violation: &Violation| match Oracle::named(&violation.oracle) {
-        _ if violation.diagnosis.is_premise && !artifact.scope.has_premises() => false,
-        // Every run reports a panic, and a premise may be reported under an oracle that no scenario can name.
-        Some(oracle) if oracle.id != SIM_PANIC && oracle.applies != Applies::NoCluster => {
-            artifact.plan.checks(oracle.id)
-        }
-        _ => true,
-    };
-    let unchecked = artifact.violation.iter().filter(|violation| !is_checked(violation));
-    unchecked.map(|violation| unchecked_oracle(&violation.oracle)).chain(artifact.foreign()).collect()
+/// The parts of an experiment on `recorded` because of which no pass is evidence: those that this build lacks, and the check that
+/// has failed, if it is off now. A `*.premises` oracle reports under the IDs of others.
+pub(crate) fn obstacles(recorded: &Artifact, experiment: &Artifact) -> Vec<String> {
+    let skipped = || recorded.plan.configuration.checks.iter().filter(|id| !experiment.plan.checks(id));
+    let unchecked = recorded.violation.iter().filter(|violation| {
+        skipped()
+            .any(|id| *id == violation.oracle || violation.diagnosis.is_premise && id.ends_with(".premises"))
+    });
+    unchecked.map(|violation| unchecked_oracle(&violation.oracle)).chain(experiment.foreign()).collect()
 }
 
 /// Compares a run with its artifact.
@@ -63,10 +59,11 @@ pub(crate) fn trial(artifact: &Artifact, variant: Variant, outcome: &Outcome) ->
     let is_idle = |oracle: &String| {
         artifact.plan.checks(oracle) && outcome.judged.get(oracle).is_none_or(|checks| *checks == 0)
     };
+    // A broken premise is found before the oracle that it names has anything to check.
+    let is_premise = artifact.violation.as_ref().is_some_and(|it| it.diagnosis.is_premise);
+    let has_checked = is_premise || !then.is_some_and(is_idle);
     let ending = match outcome.verdict {
-        Verdict::Pass if missed(&artifact.hits, outcome).is_empty() && !then.is_some_and(is_idle) => {
-            Ending::Pass
-        }
+        Verdict::Pass if missed(&artifact.hits, outcome).is_empty() && has_checked => Ending::Pass,
         Verdict::Pass => Ending::Vacuous,
         verdict if verdict == artifact.verdict && then == now => Ending::Recurs,
         Verdict::Vacuous => Ending::Vacuous,

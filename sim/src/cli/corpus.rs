@@ -222,7 +222,7 @@ fn check(
     let search = Search { checks_fix: true, seeds: None, jobs: 1, stop: stop.clone() };
     let report = search.run_cluster(
         recurrence::variants(OTHER_SEEDS, &FIX_MOMENTS),
-        recurrence::obstacles(artifact),
+        artifact.foreign(),
         |variant| {
             Ok(recurrence::trial(
                 artifact,

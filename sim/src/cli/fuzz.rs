@@ -277,9 +277,9 @@ pub(super) fn execute(
     simulate: Simulate,
     out: &mut impl Write,
 ) -> Result<u8, Failure> {
+    arguments.ci.prepare()?;
     let (campaign, head) = arguments.campaign()?;
     let output = Output::or_default(arguments.output);
-    arguments.ci.prepare()?;
     super::end_on_interrupt(&campaign.stop)?;
     if arguments.forever {
         let files = arguments.scenarios.iter().map(|path| shell_word(&path.to_string_lossy()).into_owned());

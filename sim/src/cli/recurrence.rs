@@ -106,7 +106,7 @@ impl Options {
         }
         records.check(path)?;
         let options = RunOptions { trace: records.trace.clone(), ..RunOptions::default() };
-        search.run_cluster(variants, recurrence::obstacles(artifact), |variant| {
+        search.run_cluster(variants, recurrence::obstacles(&Artifact::read(path)?, artifact), |variant| {
             let outcome = recurrence::run(simulate, &request, variant, &options)?;
             records.write_history(&outcome)?;
             Ok(recurrence::trial(artifact, variant, &outcome))

@@ -181,7 +181,7 @@ pub(super) fn execute(
     smaller.shrunk_from = Some(artifact.shrunk_from.unwrap_or(shrunk.before));
     smaller.original_seed = Some(artifact.found_by()).filter(|seed| *seed != smaller.seed);
     smaller.write(&path)?;
-    let events = explain::account::of(simulate, &shrunk.request)?;
+    let events = explain::account(simulate, &shrunk.request)?;
     let found = shrunk.outcome.violation.as_ref().map(|violation| (violation, shrunk.outcome.sim_seconds));
 
     let report = Report {

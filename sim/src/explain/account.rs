@@ -21,8 +21,6 @@ use super::operations::Asked;
 use super::report::Report;
 use super::stall::{LEADER, ROLE, Stall};
 use crate::words::Occurrence;
-#[cfg(madsim)]
-use crate::{artifact::RunRequest, runner::RunError, runner::Simulate};
 
 /// How many of each kind of event are listed.
 const CALLS_MAX: usize = 16;
@@ -49,16 +47,6 @@ const TRANSFER_KINDS: [&str; 3] = ["snapshot", "request", "reply"];
 /// The position of the term in a node's state, and the role's value for a candidate.
 const TERM: usize = 0;
 const CANDIDATE: u64 = 2;
-
-/// Runs `request` again to observe it, and returns its events in the order of time.
-#[cfg(madsim)]
-pub(crate) fn of(simulate: Simulate, request: &RunRequest) -> Result<Vec<Occurrence>, RunError> {
-    Ok(take_from(&mut Report::of(
-        simulate,
-        request,
-        super::report::Wanted { log: true, ..Default::default() },
-    )?))
-}
 
 /// Returns the events of `report` in the order of time, and consumes its log.
 pub(super) fn take_from(report: &mut Report<'_>) -> Vec<Occurrence> {

@@ -1,6 +1,6 @@
 //! Renders a run as an HTML timeline of messages, node states and the violation (`explain`).
 
-pub(crate) mod account;
+mod account;
 mod calls;
 mod excerpt;
 mod logs;
@@ -103,6 +103,16 @@ pub(crate) fn draw_run(
         operations: operations.len(),
         is_same: artifact.is_none_or(|artifact| outcome.digest == artifact.digest),
     })
+}
+
+/// Runs `request` again to observe it, and returns its events in the order of time.
+#[cfg(madsim)]
+pub(crate) fn account(
+    simulate: Simulate,
+    request: &RunRequest,
+) -> Result<Vec<crate::words::Occurrence>, RunError> {
+    let mut report = Report::of(simulate, request, Wanted { log: true, ..Wanted::default() })?;
+    Ok(account::take_from(&mut report))
 }
 
 /// Removes the operators' actions from `scene`, so that they can be added again after a long run has been trimmed.

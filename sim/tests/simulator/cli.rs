@@ -542,15 +542,37 @@ fn scheduler_steps_do_not_pass_without_the_check_that_ended_them() {
     let output = eraft_sim(&["replay", found.to_str().unwrap(), "--no-premises"]);
     assert_eq!(output.status.code(), Some(5), "{output:?}");
     assert!(text(&output.stdout).contains("add --seeds"), "{output:?}");
+    // Skipping any oracle of Raft also skips its premises.
+    let check = ["replay", found.to_str().unwrap(), "--check-fix", "--seeds", "0..2", "--mutant", "none"];
+    assert_eq!(eraft_sim(&[&check[..], &["--skip", "raft.log_matching"]].concat()).status.code(), Some(125));
 }
 
 #[test]
-fn refused_merge_leaves_no_earlier_report() {
+fn check_fix_is_unknown_without_the_premises_that_have_reported_a_failure() {
+    let directory = tempfile::tempdir().unwrap();
+    let out = directory.path().to_str().unwrap();
+    let scenario = format!("{out}/reads.toml");
+    std::fs::write(&scenario, "phases.safety_ms = 1000\nchecks.also = 'raft.premises'").unwrap();
+    let run = ["run", &scenario, "--mutant", "kv.read_without_barrier", "--out", out, "-o", "json"];
+    let first = lines(&eraft_sim(&run)).remove(0);
+    let check =
+        ["replay", first["artifact"].as_str().unwrap(), "--check-fix", "--seeds", "0..1", "--mutant", "none"];
+    let code = |flags: &[&str]| eraft_sim(&[&check, flags].concat()).status.code().unwrap();
+    assert_eq!(
+        [code(&[]), code(&["--skip", "raft.vote_once"]), code(&["--skip", "kv.durability"])],
+        [0, 125, 0]
+    );
+}
+
+#[test]
+fn refused_campaign_or_merge_leaves_no_earlier_report() {
     let directory = tempfile::tempdir().unwrap();
     let junit = directory.path().join("junit.xml");
-    std::fs::write(&junit, "all passed").unwrap();
-    refused(&["merge", directory.path().to_str().unwrap(), "--junit", junit.to_str().unwrap()], 2);
-    assert!(!junit.exists());
+    for command in [["merge", directory.path().to_str().unwrap()], ["fuzz", "--mutant=typo"]] {
+        std::fs::write(&junit, "all passed").unwrap();
+        refused(&[&command[..], &["--junit", junit.to_str().unwrap()]].concat(), 2);
+        assert!(!junit.exists(), "{command:?}");
+    }
 }
 
 #[test]

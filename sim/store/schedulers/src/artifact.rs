@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use eraft_base::mutants::Mutants;
 use eraft_sim_pure::counterexample::{Counterexample, Replay};
 use eraft_sim_pure::oracles::violation::keys;
+use eraft_sim_pure::oracles::{RAFT_PREMISES, SHARD_PREMISES};
 use eraft_sim_pure::outcome::Violation;
 use eraft_testbed_core::digest::hex;
 use eraft_testbed_core::files::{self, ArtifactError, file_word, malformed_at};
@@ -46,9 +47,10 @@ fn is_zero(knob: &u32) -> bool {
 impl StepArtifact {
     /// Whether its steps are still checked for the violation that they have shown.
     pub fn checks_its_violation(&self) -> bool {
-        let scope = self.counterexample.scope();
-        scope.includes(&self.violation.oracle)
-            && (scope.has_premises() || !self.violation.diagnosis.is_premise)
+        let (scope, oracle) = (self.counterexample.scope(), &self.violation.oracle);
+        // These report under the IDs of other oracles.
+        let premises = if oracle.starts_with("raft.") { RAFT_PREMISES } else { SHARD_PREMISES };
+        scope.includes(oracle) && (scope.includes(premises) || !self.violation.diagnosis.is_premise)
     }
 
     /// Replays `counterexample` and returns its artifact together with the replay, or `None` if it does not fail.

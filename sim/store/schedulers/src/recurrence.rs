@@ -266,8 +266,8 @@ impl Report {
                 "unknown: the recorded steps no longer all happen; check the model again with `cargo sim model`".to_owned()
             }
             Conclusion::Unknown => format!(
-                "unknown: the recorded faults, steps or checks no longer all happen, so {} would have to pass; pass more --seeds, or \
-                 search for the failure again",
+                "unknown: the recorded faults, steps or checks no longer all happen, so {} would have to pass; pass more --seeds, use the \
+                 artifact from before shrinking, or search for the failure again",
                 count(self.passes_min as u64, "complete run")
             ),
         };
@@ -309,8 +309,10 @@ fn share<'a>(runs: impl Iterator<Item = &'a Trial>) -> String {
     let endings: Vec<Ending> = runs.map(|trial| trial.ending).collect();
     let number = |ending| endings.iter().filter(|it| **it == ending).count();
     let mut parts = vec![format!("{} of {}", number(Ending::Recurs), count(endings.len() as u64, "run"))];
-    for (ending, words) in [(Ending::Other, "failed otherwise"), (Ending::Vacuous, "missed a fault or step")]
-    {
+    for (ending, words) in [
+        (Ending::Other, "failed otherwise"),
+        (Ending::Vacuous, "missed a fault or a step, or gave the oracle nothing to check"),
+    ] {
         parts.extend((number(ending) > 0).then(|| format!("{} {words}", number(ending))));
     }
     parts.join("; ")
