@@ -276,7 +276,7 @@ impl<W: Workload> Clients<W> {
             return None;
         }
         let id = self.calls.range(..SCRIPTED_IDS).next_back()?.0 + 1;
-        let op = W::generate(&mut crate::Rng::new(id, "replacement"), id)?;
+        let op = W::generate(&mut crate::rng::Rng::new(id, "replacement"), id)?;
         self.calls.insert(id, Call::new(Operation { id, op: serde_json::to_value(&op).ok()?, ..failed }, op));
         self.open_final += 1;
         Some(id)
