@@ -566,13 +566,13 @@ fn a_campaign_without_an_end_keeps_its_page_and_begins_nowhere_twice() {
         code.map(|code| (code, String::from_utf8(out).unwrap()))
     };
     let (code, said) = run(false).unwrap();
-    assert!(code == 1 && said.matches("it panicked").count() == 1, "{said}");
+    assert!(code == 1 && said.matches("violation    it panicked").count() == 1, "{said}");
     assert!(said.contains("--forever --resume --out") && place.path("out/index.html").exists(), "{said}");
     assert!(run(false).unwrap_err().message.contains("continue it with --resume"));
     let claim = crate::fuzz::claim(&place.path("out")).unwrap();
     assert!(run(true).unwrap_err().message.contains("another campaign is writing here"));
     drop(claim);
-    assert!(!run(true).unwrap().1.contains("it panicked"), "it is no news any more");
+    assert!(!run(true).unwrap().1.contains("violation    it panicked"), "it is no news any more");
     attribute_to_another_build(&place.path("out/results.jsonl"));
     let head = crate::fuzz::Head::of(&campaign);
     let state = crate::forever::State::read(&campaign.out, &head, &campaign.sources).unwrap().unwrap();

@@ -10,8 +10,8 @@ pub(crate) const FINDINGS_MAX: usize = 200;
 /// This many runs of a finding get an artifact, because some shrink better than others.
 const ARTIFACTS_MAX: u64 = 3;
 
-/// A summary shows this much of a fingerprint.
-const KIND_CHARS_MAX: usize = 80;
+/// A summary shows this many words of a violation.
+const WORDS_MAX: usize = 12;
 
 /// The runs that have the same verdict and fingerprint.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -32,11 +32,14 @@ impl Finding {
     pub fn summary(&self) -> String {
         let Line { scenario, seed, violation, .. } = &self.first;
         // One oracle can have several findings.
-        let kind =
-            violation.as_ref().and_then(|it| it.fingerprint.strip_prefix(&it.oracle)).unwrap_or_default();
-        let kind: String = kind.chars().take(KIND_CHARS_MAX).collect();
+        let message = violation.iter().flat_map(|violation| violation.message.split_whitespace());
+        let words: Vec<&str> = message.take(WORDS_MAX + 1).collect();
+        let start = match words.split_at_checked(WORDS_MAX) {
+            Some((shown, [_])) => shown.join(" ") + " …",
+            _ => words.join(" "),
+        };
         format!(
-            "{} in {}, first in {scenario} with seed {seed}{kind}",
+            "{} in {}, first in {scenario} with seed {seed}: {start}",
             self.oracle(),
             count(self.runs, "run")
         )

@@ -100,8 +100,8 @@ fn campaign_groups_its_failures_and_limits_their_artifacts_across_a_resume() {
     assert_eq!(
         Vec::from_iter(summary.findings.findings.iter().map(Finding::summary)),
         [
-            "raft.vote_once in 19 runs, first in fake with seed 0",
-            "raft.quorum in 1 run, first in fake with seed 15"
+            "raft.vote_once in 19 runs, first in fake with seed 0: n1 has voted twice in term 0",
+            "raft.quorum in 1 run, first in fake with seed 15: n1 leads with 1 vote"
         ]
     );
     assert_eq!(out.path().read_dir().unwrap().count(), 3 + 1);
