@@ -47,7 +47,8 @@ fn is_zero(knob: &u32) -> bool {
 impl StepArtifact {
     /// Whether its steps are still checked for the violation that they have shown.
     pub fn checks_its_violation(&self) -> bool {
-        let (scope, oracle) = (self.counterexample.scope(), &self.violation.oracle);
+        let scope = self.counterexample.scope();
+        let oracle = &self.violation.oracle;
         // These report under the IDs of other oracles.
         let premises = if oracle.starts_with("raft.") { RAFT_PREMISES } else { SHARD_PREMISES };
         scope.includes(oracle) && (scope.includes(premises) || !self.violation.diagnosis.is_premise)

@@ -281,7 +281,9 @@ impl Report {
 
 /// Explains why no run can show that a failure of `oracle` is gone.
 pub fn unchecked_oracle(oracle: &str) -> String {
-    format!("the check by which {oracle} failed is switched off; omit the option that skips it")
+    format!(
+        "this run cannot detect the recorded {oracle} violation; omit the --skip, --no-premises or --set that disables its check"
+    )
 }
 
 /// Says how rare a failure must be to escape the seeds of `runs`: the upper end of the 95% confidence interval of its rate.

@@ -113,10 +113,13 @@ fn facts(finding: &StepArtifact, report: &Report) -> Vec<(&'static str, String)>
     facts.push(("digest check", word(report.digest_same).to_owned()));
     facts.push(("violation check", word(report.violation_same).to_owned()));
     if !report.violation_same && !finding.checks_its_violation() {
-        let seeds = finding.seed.map(|seed| format!("; add --seeds {seed} to run on")).unwrap_or_default();
+        let seeds = finding
+            .seed
+            .map(|seed| format!("; add --seeds {seed} to run the whole schedule"))
+            .unwrap_or_default();
         facts.push((
             "inconclusive",
-            format!("the steps end where the check that is now skipped had failed{seeds}"),
+            format!("the artifact has no steps after its violation, whose oracle is now skipped{seeds}"),
         ));
     } else if !report.violation_same {
         let (oracle, message) = (&finding.violation.oracle, &finding.violation.message);

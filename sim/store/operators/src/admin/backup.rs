@@ -46,7 +46,7 @@ const KEEP: Duration = Duration::from_millis(800);
 /// Creates the directory for the backups of a run, if its plan has any. Call this outside the runtime, whose random
 /// numbers would give concurrent runs of a seed the same name.
 pub fn directory(plan: &Plan) -> Result<Option<TempDir>, RunError> {
-    let has_backups = plan.faults.iter().any(|fault| fault.kind() == ActionKind::OpsBackup);
+    let has_backups = plan.has(ActionKind::OpsBackup);
     has_backups.then(|| TempDir::with_prefix("eraft-sim-")).transpose().map_err(|error| {
         RunError::Internal(format!("cannot create a temporary directory for backups: {error}; check TMPDIR"))
     })

@@ -139,7 +139,8 @@ impl Monitors {
     ) -> Result<(), Violation> {
         for position in 0..self.0.len() {
             let (earlier, rest) = self.0.split_at_mut(position);
-            let (run, monitor) = (Run { now, checks, views, earlier }, rest[0].as_mut());
+            let run = Run { now, checks, views, earlier };
+            let monitor = rest[0].as_mut();
             if let Err(violation) = visit(monitor, &run)
                 && (monitor.is_binding() || checks.contains(&violation.oracle))
             {

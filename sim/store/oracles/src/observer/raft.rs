@@ -12,24 +12,24 @@ use eraft_sim_pure::oracles::{Suite, Violation};
 use super::monitor::{Counts, Monitor, Notice, Run};
 
 pub(super) struct Suites {
-    checks: Vec<String>,
     suites: BTreeMap<Place, Suite>,
     /// The numbers of checks of the suites that have been replaced.
     judged_earlier: Vec<(&'static str, u64)>,
 }
 
+fn new_suite<'a>(checks: impl IntoIterator<Item = &'a String>) -> Suite {
+    suite_of(&Vec::from_iter(checks.into_iter().map(String::as_str)))
+}
+
 impl Suites {
     pub fn new(cluster: &Cluster, checks: &[String]) -> Self {
-        let mut suites =
-            Self { checks: checks.to_vec(), suites: BTreeMap::new(), judged_earlier: Vec::new() };
-        places::of(cluster).into_iter().for_each(|(place, _)| suites.restart(place));
-        suites
+        let suite = |(place, _)| (place, new_suite(checks));
+        Self { suites: places::of(cluster).into_iter().map(suite).collect(), judged_earlier: Vec::new() }
     }
 
     /// Gives the group at `place` invariants that know nothing about its past.
-    fn restart(&mut self, place: Place) {
-        let suite = suite_of(&Vec::from_iter(self.checks.iter().map(String::as_str)));
-        if let Some(replaced) = self.suites.insert(place, suite) {
+    fn restart(&mut self, run: &Run<'_>, place: Place) {
+        if let Some(replaced) = self.suites.insert(place, new_suite(run.checks)) {
             self.judged_earlier.extend(replaced.judged());
         }
     }
@@ -59,8 +59,8 @@ impl Monitor for Suites {
                 }
             }
             // Forced recovery breaks Raft's rules on purpose, so they apply again from the log that the survivor opens.
-            Notice::Recovered(survivor) => self.restart(Place::of(survivor)),
-            Notice::GroupIsNew(group) => self.restart(Place::Group(group)),
+            Notice::Recovered(survivor) => self.restart(run, Place::of(survivor)),
+            Notice::GroupIsNew(group) => self.restart(run, Place::Group(group)),
             _ => {}
         }
         Ok(())

@@ -13,7 +13,8 @@ const OPERATIONS_MAX: u64 = 100_000;
 pub(super) fn check_cluster(cluster: &ClusterSettings) -> Result<(), Invalid> {
     let fail = |key, message: &str| Err(Invalid::at(&["cluster", key], message));
     cluster.check()?;
-    let (heartbeat, timeout) = (cluster.heartbeat_ms.high(), &cluster.election_timeout_ms);
+    let heartbeat = cluster.heartbeat_ms.high();
+    let timeout = &cluster.election_timeout_ms;
     if heartbeat * 2 > timeout.low() {
         let message = format!(
             "{heartbeat} ms is more than half of the shortest election_timeout_ms ({} ms): followers would call \
@@ -96,7 +97,9 @@ fn check_workload(workload: &WorkloadSettings) -> Result<(), Invalid> {
             "the weights of get, put, append, delete and cas can all be 0; at least one must be positive";
         return Err(Invalid::at(&["workload", "get"], message));
     }
-    let (clients, own_keys, keys) = (workload.clients.high(), workload.own_keys.high(), workload.keys.low());
+    let clients = workload.clients.high();
+    let own_keys = workload.own_keys.high();
+    let keys = workload.keys.low();
     if clients * own_keys > keys {
         let message = format!("{clients} clients with {own_keys} keys each need more than {keys} keys");
         return Err(Invalid::at(&["workload", "own_keys"], message));

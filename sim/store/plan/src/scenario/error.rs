@@ -117,7 +117,8 @@ impl Invalid {
     pub(super) fn locate(self, file: &str, text: &str) -> ScenarioError {
         let root =
             DeTable::parse(text).map(|table| Spanned::new(table.span(), DeValue::Table(table.into_inner())));
-        let (mut found, mut key_span) = (root.as_ref().ok(), 0..0);
+        let mut found = root.as_ref().ok();
+        let mut key_span = 0..0;
         for segment in &self.path {
             let next = found.and_then(|parent| match (parent.get_ref(), segment) {
                 (DeValue::Table(table), Segment::Key(key)) => {
@@ -132,7 +133,8 @@ impl Invalid {
             key_span = span;
             found = Some(value);
         }
-        let (key, value) = (dotted(&self.path), found.map(Spanned::get_ref));
+        let key = dotted(&self.path);
+        let value = found.map(Spanned::get_ref);
         let value_span = found.map_or(0..0, Spanned::span);
         let (span, message) = match &self.problem {
             Problem::Message(message) => (value_span, message.clone()),

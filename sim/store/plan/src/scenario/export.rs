@@ -40,9 +40,8 @@ fn settings(plan: &Plan, mut root: Table) -> Table {
     let has_random_faults = root.contains_key("random_faults");
     root.retain(|key, _| !["faults", "random_faults", "buggify", "checks", "sweep"].contains(&key));
     let mut configuration = plan.configuration.clone();
-    let longest = plan.operations.iter().map(Vec::len).max();
-    configuration.workload.operations =
-        longest.map_or(0, |longest| if longest == 0 { 0 } else { longest.max(OPERATIONS_MIN) }) as u64;
+    let longest = plan.operations.iter().map(Vec::len).max().filter(|longest| *longest > 0);
+    configuration.workload.operations = longest.map_or(0, |longest| longest.max(OPERATIONS_MIN)) as u64;
     configuration.workload.keys = configuration.workload.keys.max(1);
     let mut sections = table_of(&configuration);
     let has_keys = configuration.cluster.ctrlers == 0 || configuration.cluster.groups > 0;

@@ -36,13 +36,16 @@ pub fn read(path: &Path) -> Result<String, String> {
     if text.trim_ascii().is_empty() {
         return Err(format!("{file}: the file is empty; `{} new NAME` writes one to begin with", program()));
     }
-    if text.trim_start().starts_with('{') && advice_for_history(&text).is_none() {
+    if let Some(advice) = advice_for_history(&text) {
+        return Err(format!("{file}: {advice}"));
+    }
+    if text.trim_start().starts_with('{') {
         return Err(format!(
             "{file}: this is JSON, not a scenario; `{} replay` takes an artifact",
             program()
         ));
     }
-    advice_for_history(&text).map_or(Ok(text), |advice| Err(format!("{file}: {advice}")))
+    Ok(text)
 }
 
 /// Says what to do with `text` instead, if it is the history of some clients.
@@ -121,20 +124,24 @@ pub(super) fn lookalike(text: &str, place: usize) -> Option<&'static str> {
 
 /// Suggests the correct syntax if the line at `place` looks like `safety_ms = 5s` or `nodes = 3..5`.
 pub(super) fn number(text: &str, place: usize) -> Option<String> {
-    let (key, value) = line_at(text, place)?.split('#').next()?.split_once('=')?;
-    let (key, value) = (key.trim(), value.trim());
+    let (key, value) = assignment_at(text, place)?;
     let number = plain(key, value, false).filter(|number| number != value)?;
     Some(format!("write `{} = {number}`", excerpt(key)))
 }
 
 /// Suggests quotes if the line at `place` looks like `action = node.kill`.
 pub(super) fn unquoted(text: &str, place: usize) -> Option<String> {
-    let (key, value) = line_at(text, place)?.split('#').next()?.split_once('=')?;
-    let (key, value) = (key.trim(), value.trim());
+    let (key, value) = assignment_at(text, place)?;
     let is_word =
         value.starts_with(|it: char| it.is_ascii_alphabetic()) && !value.contains(['"', '\'', '\\']);
     (is_word && value.parse::<toml::Value>().is_err())
         .then(|| format!("write `{} = \"{}\"`", excerpt(key), excerpt(value)))
+}
+
+/// The key and the value in the line at `place`.
+fn assignment_at(text: &str, place: usize) -> Option<(&str, &str)> {
+    let (key, value) = line_at(text, place)?.split('#').next()?.split_once('=')?;
+    Some((key.trim(), value.trim()))
 }
 
 fn line_at(text: &str, place: usize) -> Option<&str> {

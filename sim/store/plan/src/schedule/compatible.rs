@@ -61,7 +61,7 @@ impl Plan {
         self.make_room_for_transactions();
         // A damaged log retires its node, and a group of an earlier release needs every member to finish its upgrade.
         if self.configuration.buggify.contains_key(Point::BootstrapWithoutId.id())
-            && self.faults.iter().any(|fault| fault.kind() == ClientTransactions)
+            && self.has(ClientTransactions)
         {
             self.faults.retain(|fault| {
                 !fault.is_random() || fault.action != Action::DiskBitrot { store: RotStore::Log }
@@ -91,7 +91,7 @@ impl Plan {
 
     /// The small limits that API clients set for all nodes would reject the lists and the concurrent steps of transactions.
     fn make_room_for_transactions(&mut self) {
-        let has_transactions = self.faults.iter().any(|fault| fault.kind() == ClientTransactions);
+        let has_transactions = self.has(ClientTransactions);
         for fault in self
             .faults
             .iter_mut()

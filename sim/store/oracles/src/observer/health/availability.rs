@@ -56,7 +56,8 @@ impl Availability {
 
 impl Monitor for Availability {
     fn observe(&mut self, run: &Run<'_>, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
-        let (now, place) = (run.now, Place::of(node));
+        let now = run.now;
+        let place = Place::of(node);
         match event {
             Event::Opened { .. } => {
                 self.disturbances.started(node, now);
@@ -69,8 +70,8 @@ impl Monitor for Availability {
                 }
                 run.if_checked(self.failovers.stepped(now, raft, &self.disturbances))?;
                 if let Some(group) = self.groups.get_mut(&place) {
-                    let (bounds, usage) = (&self.bounds, run.earlier::<Usages>());
-                    let step = leadership::Step { now, input, effects, raft, bounds, usage };
+                    let usage = run.earlier::<Usages>();
+                    let step = leadership::Step { now, input, effects, raft, bounds: &self.bounds, usage };
                     group.stepped(&step, &mut self.disturbances)?;
                 }
             }

@@ -71,13 +71,13 @@ impl State {
         if self.places.contains(&Place::Alone) {
             return Some(Route { place: Place::Alone, epoch: 0 });
         }
-        let (config, shard) = (self.monitor::<Configs>().latest()?, shard?);
-        config.placement(shard).and_then(|placement| {
-            let (owner, epoch) = (placement.owner?, placement.epoch.0);
-            let tenure = self.monitor::<Shards>().groups().get(&owner)?.of(shard).last()?;
-            let is_at_rest = tenure.epoch == epoch && tenure.next.is_none();
-            (is_at_rest && is_here(tenure)).then_some(Route { place: Place::Group(owner), epoch })
-        })
+        let shard = shard?;
+        let placement = self.monitor::<Configs>().latest()?.placement(shard)?;
+        let owner = placement.owner?;
+        let epoch = placement.epoch.0;
+        let tenure = self.monitor::<Shards>().groups().get(&owner)?.of(shard).last()?;
+        let is_at_rest = tenure.epoch == epoch && tenure.next.is_none();
+        (is_at_rest && is_here(tenure)).then_some(Route { place: Place::Group(owner), epoch })
     }
 
     /// Returns the time for which `call` may have waited for locks at one `leader`, or `None` if a transaction was in doubt.
@@ -88,8 +88,9 @@ impl State {
         leader: NodeId,
         now: Duration,
     ) -> Option<Duration> {
-        let (health, hash, mut allowance) =
-            (self.monitor::<Availability>(), change_hash(&call.key), Duration::ZERO);
+        let health = self.monitor::<Availability>();
+        let hash = change_hash(&call.key);
+        let mut allowance = Duration::ZERO;
         let all = self.monitors.get::<Applied>().into_iter().flat_map(|applied| &applied.held);
         for held in
             all.filter(|held| Some(ShardId(held.shard)) == ticket.shard && held.until >= ticket.started)
@@ -126,7 +127,8 @@ impl State {
     ) -> Option<(NodeId, Duration)> {
         self.monitor_mut::<Availability>().clients.operations += 1;
         let mut end = |ticket: &Ticket| {
-            let (route, health) = (self.route_to(ticket.shard), self.monitor_mut::<Availability>());
+            let route = self.route_to(ticket.shard);
+            let health = self.monitor_mut::<Availability>();
             let group = route.and_then(|route| {
                 let is_former_owner = health.former_owners.contains(&route.place);
                 Some(Group { route, leadership: health.groups.get(&route.place)?, is_former_owner })

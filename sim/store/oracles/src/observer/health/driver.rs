@@ -82,7 +82,7 @@ impl Drivers {
         let buggify = &plan.configuration.buggify;
         let bytes = |setting: u64| usize::try_from(setting).unwrap_or(usize::MAX);
         let has_true_clocks = !has_clock_faults(plan);
-        let is_tuned = plan.faults.iter().any(|fault| fault.kind() == ActionKind::OpsSettings);
+        let is_tuned = plan.has(ActionKind::OpsSettings);
         let keeps_timeouts = has_true_clocks && !is_tuned && !buggify.contains_key(Point::EarlyElection.id());
         let rules = Rules {
             log_bytes_max: bytes(cluster.log_bytes_max)..=bytes(cluster.log_bytes_max),

@@ -47,7 +47,7 @@ pub(super) struct Retries {
 
 impl Retries {
     pub(super) fn new(plan: &Plan) -> Self {
-        let has_locks = plan.faults.iter().any(|fault| fault.kind() == ActionKind::ClientTransactions);
+        let has_locks = plan.has(ActionKind::ClientTransactions);
         let has_shards = plan.configuration.cluster.groups > 0;
         Self {
             quick_attempts: if has_shards { QUICK_ATTEMPTS_WITH_SHARDS } else { QUICK_ATTEMPTS },
