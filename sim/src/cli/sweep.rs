@@ -23,7 +23,7 @@ use crate::sweep::journal::{self, Head, Journal};
 use crate::sweep::plots::{Plots, over_time};
 use crate::sweep::row::{Columns, METRICS, Row, metric_named};
 use crate::sweep::statistics::{HEADER, Sample};
-use crate::sweep::{Experiment, Variant, files, page, published};
+use crate::sweep::{Variant, files, page, published};
 
 const SEEDS_DEFAULT: u64 = 30;
 /// All rows are kept in memory.
@@ -101,15 +101,14 @@ impl Arguments {
     fn check(&self) -> Result<Sweep, Failure> {
         super::check_mutant(self.mutant.as_deref())?;
         let source = super::read_scenario(&self.scenario)?;
-        let experiment = Experiment::of(&source).map_err(Failure::usage)?;
+        let experiment = &source.scenario.sweep;
         let varied: Vec<_> = self.vary.iter().map(|it| it.0.clone()).collect();
         if let Some(it) =
             self.overrides.set.iter().find(|it| it.value.as_str().is_some_and(|text| text.contains(',')))
         {
             return Err(Failure::usage(format!("--set {it}: --set takes one value; use --vary for a list")));
         }
-        let mut variants =
-            experiment.variants(&source, &self.overrides.set, &varied).map_err(Failure::usage)?;
+        let mut variants = Variant::all(&source, &self.overrides.set, &varied).map_err(Failure::usage)?;
         variants.iter_mut().for_each(|it| it.source = it.source.clone().within(self.premises.scope()));
 
         let seeds = self.seeds.unwrap_or(Seeds::new(0, Some(experiment.seeds.unwrap_or(SEEDS_DEFAULT))));

@@ -13,6 +13,7 @@ pub(crate) mod state;
 
 pub use eraft_sim_plan::scene::{Scene, lexicon};
 pub use page::page;
+pub(crate) use report::{Report, Wanted};
 
 use eraft_checker::Role;
 use eraft_sim_pure::timeline::{OPERATOR_ACTION, evidence};
@@ -22,7 +23,6 @@ use eraft_testbed_core::timeline::Trials;
 
 use crate::artifact::{Artifact, RunRequest};
 use crate::runner::{RunError, Simulate};
-use report::{Report, Wanted};
 
 /// A rendered timeline.
 #[derive(Clone, Debug, PartialEq)]
@@ -59,8 +59,11 @@ pub(crate) fn draw_run(
         artifact.map(|it| (it.shrunk_from, it.original_seed)).unwrap_or_default();
     // A run that has not been shrunk has too many events to list.
     let has_account = shrunk_from.is_some();
-    let mut report =
-        Report::of(simulate, request, Wanted { log: has_account, replicas: true, until_ms: None })?;
+    let mut report = Report::of(
+        simulate,
+        request,
+        Wanted { events: true, log: has_account, replicas: true, ..Wanted::default() },
+    )?;
     let events = has_account.then(|| account::take_from(&mut report));
     let stall = report.focus().and_then(|(_, stall)| stall);
     let Report { outcome, mut scene, operations, .. } = report;
@@ -111,7 +114,7 @@ pub(crate) fn account(
     simulate: Simulate,
     request: &RunRequest,
 ) -> Result<Vec<crate::words::Occurrence>, RunError> {
-    let mut report = Report::of(simulate, request, Wanted { log: true, ..Wanted::default() })?;
+    let mut report = Report::of(simulate, request, Wanted { events: true, log: true, ..Wanted::default() })?;
     Ok(account::take_from(&mut report))
 }
 

@@ -130,7 +130,8 @@ impl Node {
 impl State {
     /// Runs `request` until `at_us`. If the run ends earlier, this is its last state.
     pub fn of_run(simulate: Simulate, request: &RunRequest, at_us: u64) -> Result<Self, RunError> {
-        let wanted = Wanted { replicas: true, until_ms: Some(at_us / 1_000 + 1), ..Wanted::default() };
+        let wanted =
+            Wanted { events: true, replicas: true, until_ms: Some(at_us / 1_000 + 1), ..Wanted::default() };
         let Report { scene, .. } = Report::of(simulate, request, wanted)?;
         let replicas = scene.replicas.iter().flat_map(|replicas| replicas.at(at_us));
         let nodes = replicas.map(|(replica, cells)| Node::new(replica, &cells)).collect();

@@ -13,32 +13,13 @@ mod warnings;
 
 use std::collections::BTreeSet;
 
-use eraft_sim_plan::scenario::{Override, Scenario};
-use serde::Deserialize;
+use eraft_sim_plan::scenario::{Override, Scenario, VariantTable};
 
 use crate::fuzz::Source;
 use published::Published;
 
 /// More variants than this are almost certainly a mistake, and no table or plot could show them.
 const VARIANTS_MAX: usize = 1_000;
-
-/// The table `[sweep]` of a scenario.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct Experiment {
-    pub seeds: Option<u64>,
-    pub metrics: Vec<String>,
-    variants: Vec<Written>,
-}
-
-/// An entry of `[[sweep.variants]]`.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Written {
-    name: Option<String>,
-    set: toml::Table,
-    published: Published,
-}
 
 /// A scenario with one combination of the swept settings.
 pub(crate) struct Variant {
@@ -74,40 +55,22 @@ fn listed(overrides: &[Override]) -> String {
     overrides.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
 }
 
-impl Experiment {
-    pub fn of(source: &Source) -> Result<Self, String> {
-        #[derive(Deserialize)]
-        struct File {
-            #[serde(default)]
-            sweep: Experiment,
-        }
-        toml::from_str(&source.text).map(|file: File| file.sweep).map_err(|error| {
-            let line = error
-                .span()
-                .and_then(|span| source.text.get(..span.start))
-                .map_or(0, |it| it.matches('\n').count());
-            format!("{}:{}: sweep: {}", source.file, line + 1, error.message())
-        })
-    }
-
-    /// Combines each written variant with one value of each list in `varied`. `fixed` applies to all.
-    pub fn variants(
-        &self,
-        source: &Source,
-        fixed: &[Override],
-        varied: &[Vec<Override>],
-    ) -> Result<Vec<Variant>, String> {
-        let count =
-            varied.iter().fold(self.variants.len().max(1), |count, list| count.saturating_mul(list.len()));
+impl Variant {
+    /// Combines each variant of the table `[sweep]` with one value of each list in `varied`. `fixed` applies to all.
+    pub fn all(source: &Source, fixed: &[Override], varied: &[Vec<Override>]) -> Result<Vec<Self>, String> {
+        let tables = &source.scenario.sweep.variants;
+        let count = varied.iter().fold(tables.len().max(1), |count, list| count.saturating_mul(list.len()));
         if !(1..=VARIANTS_MAX).contains(&count) {
             return Err(format!(
                 "the sweep has {count} variants, but needs 1 to {VARIANTS_MAX}; check the lists of --vary"
             ));
         }
-        let unnamed = [Written::default()];
-        let written = if self.variants.is_empty() { &unnamed[..] } else { &self.variants };
-        let mut combinations: Vec<(Vec<String>, Vec<Override>, &Published)> = Vec::new();
-        for Written { name, set, published } in written {
+        let unnamed = [VariantTable::default()];
+        let written = if tables.is_empty() { &unnamed[..] } else { tables };
+        let mut combinations: Vec<(Vec<String>, Vec<Override>, Published)> = Vec::new();
+        for (index, table @ VariantTable { name, set, .. }) in written.iter().enumerate() {
+            let published =
+                table.published(index, &source.file, &source.text).map_err(|error| error.to_string())?;
             let own = Override::all_in(set);
             let label = name.clone().unwrap_or_else(|| listed(&own));
             combinations.push((
@@ -120,7 +83,11 @@ impl Experiment {
             for (labels, overrides, published) in std::mem::take(&mut combinations) {
                 for it in list {
                     let labels = [labels.clone(), vec![it.to_string()]].concat();
-                    combinations.push((labels, [overrides.clone(), vec![it.clone()]].concat(), published));
+                    combinations.push((
+                        labels,
+                        [overrides.clone(), vec![it.clone()]].concat(),
+                        published.clone(),
+                    ));
                 }
             }
         }
@@ -148,8 +115,8 @@ impl Experiment {
             };
             let is_as_written =
                 settings(&overrides) == settings(&overrides[..overrides.len() - fixed.len() - varied.len()]);
-            let published = if is_as_written { published.clone() } else { Published::default() };
-            let source = source.with(&overrides).map_err(|why| match self.variants.is_empty() {
+            let published = if is_as_written { published } else { Published::default() };
+            let source = source.with(&overrides).map_err(|why| match tables.is_empty() {
                 true => why,
                 false => format!("the variant `{name}`: {why}"),
             })?;

@@ -15,9 +15,10 @@ use super::course::{Course, Fired, Recovery};
 use super::table;
 use super::warnings::{Missed, Warnings, is_faultless};
 use crate::artifact::RunRequest;
+use crate::explain::{Report, Wanted};
 use crate::fuzz::Line;
 use crate::quantiles::percentile;
-use crate::runner::{self, RunError, RunOptions, Simulate};
+use crate::runner::{RunError, Simulate};
 
 /// What a run's metrics are computed from.
 struct Run<'a> {
@@ -219,7 +220,7 @@ impl Columns {
         artifacts: &Path,
     ) -> Result<Row, RunError> {
         let mut outcome =
-            runner::run(simulate, request, &RunOptions { is_measured: true, ..RunOptions::default() })?;
+            Report::of(simulate, request, Wanted { measurements: true, ..Wanted::default() })?.outcome;
         let mut metrics = vec![None; METRICS.len()];
         let mut course = Course::default();
         let mut warnings = Warnings::of_unmeasured(&outcome);

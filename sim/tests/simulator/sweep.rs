@@ -440,7 +440,7 @@ fn sweep_shows_published_values_and_rejects_wrong_ones() {
     }
     for (published, expected) in [
         ("througput.mean = 1", "did you mean `throughput`"),
-        ("throughput.average = 1", "`median`, `mean`"),
+        ("throughput.average = 1", "known: median, mean"),
         ("throughput.mean = nan", "write a number from 0"),
     ] {
         let message = text(&run(published).stderr);

@@ -9,7 +9,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::hint::{nearest_or_all, plain, suggestion};
-use super::setting::{FRACTIONAL, Number};
+use super::setting::{FRACTIONAL, Numeric};
 
 /// An error in a scenario, with its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,6 +77,7 @@ enum Problem {
     Message(String),
     /// The value has the wrong type. It should be this.
     Expected(String),
+    ExpectedNumber(Numeric),
     /// The table can have only these keys.
     UnknownKey(Vec<String>),
 }
@@ -100,6 +101,18 @@ impl Invalid {
 
     pub(super) fn expected(what: impl fmt::Display) -> Self {
         Self { path: Vec::new(), problem: Problem::Expected(what.to_string()) }
+    }
+
+    pub(super) fn expected_number(numeric: Numeric) -> Self {
+        Self { path: Vec::new(), problem: Problem::ExpectedNumber(numeric) }
+    }
+
+    /// States that the value is a `numeric`, if the error is about the value's own type. Serde passes on only a description.
+    pub(super) fn of_number(self, numeric: Numeric) -> Self {
+        match self.problem {
+            Problem::Expected(_) if self.path.is_empty() => Self::expected_number(numeric),
+            _ => self,
+        }
     }
 
     pub(super) fn unknown_key(key: &str, known: &[&str]) -> Self {
@@ -138,7 +151,10 @@ impl Invalid {
         let value_span = found.map_or(0..0, Spanned::span);
         let (span, message) = match &self.problem {
             Problem::Message(message) => (value_span, message.clone()),
-            Problem::Expected(expected) => (value_span, wrong_type(&key, expected, value)),
+            Problem::Expected(expected) => {
+                (value_span, format!("expected {expected}, found {}", found_instead(value)))
+            }
+            Problem::ExpectedNumber(numeric) => (value_span, wrong_number(&key, *numeric, value)),
             Problem::UnknownKey(known) => (key_span, unknown_key(&self.path, known, value)),
         };
         ScenarioError::new(file, text, span, &key, &message)
@@ -156,8 +172,8 @@ fn dotted(path: &[Segment]) -> String {
     written.collect()
 }
 
-fn wrong_type(key: &str, expected: &str, value: Option<&DeValue<'_>>) -> String {
-    let found = match value {
+fn found_instead(value: Option<&DeValue<'_>>) -> String {
+    match value {
         Some(DeValue::String(text)) => format!("the text \"{}\"", excerpt(text)),
         Some(DeValue::Integer(number)) => format!("the number {}", excerpt(number.as_str())),
         Some(DeValue::Float(number)) => format!("the number {}", excerpt(number.as_str())),
@@ -165,22 +181,27 @@ fn wrong_type(key: &str, expected: &str, value: Option<&DeValue<'_>>) -> String 
         Some(DeValue::Datetime(_)) => "a date".to_owned(),
         Some(DeValue::Array(_)) => "a list".to_owned(),
         Some(DeValue::Table(_)) | None => "a table".to_owned(),
-    };
+    }
+}
+
+/// Describes a `value` that is not a `numeric`, and how to write it as one.
+fn wrong_number(key: &str, numeric: Numeric, value: Option<&DeValue<'_>>) -> String {
     let may_be_fraction = FRACTIONAL.contains(&key);
-    let is_whole = expected.starts_with(u64::KIND) && !may_be_fraction;
-    let text = value.and_then(DeValue::as_str).filter(|_| expected.contains("number"));
-    let mut instead = text
+    let is_whole = numeric.is_whole() && !may_be_fraction;
+    let mut instead = value
+        .and_then(DeValue::as_str)
         .and_then(|text| plain(key, text, is_whole))
         .map_or_else(String::new, |it| format!(": write {it}"));
     if key == "cluster.election_timeout_ms" && instead.contains('[') {
         instead += " to sample the shortest timeout of each run, or set both ends with election_timeout_ms and election_timeout_max_ms";
     }
-    match expected.strip_prefix(u64::KIND).filter(|forms| may_be_fraction && !forms.is_empty()) {
-        Some(forms) => {
-            format!("expected milliseconds without a unit{forms} of whole numbers, found {found}{instead}")
+    let expected = match numeric {
+        Numeric::WholeSetting if may_be_fraction => {
+            format!("milliseconds without a unit, {} of whole numbers", Numeric::FORMS)
         }
-        None => format!("expected {expected}, found {found}{instead}"),
-    }
+        _ => numeric.to_string(),
+    };
+    format!("expected {expected}, found {}{instead}", found_instead(value))
 }
 
 /// Names the key at the end of `path`, and what was probably meant.
@@ -211,6 +232,7 @@ impl fmt::Display for Invalid {
         match &self.problem {
             Problem::Message(message) => write!(f, "{}: {message}", dotted(&self.path)),
             Problem::Expected(expected) => write!(f, "{}: expected {expected}", dotted(&self.path)),
+            Problem::ExpectedNumber(numeric) => write!(f, "{}: expected {numeric}", dotted(&self.path)),
             Problem::UnknownKey(_) => write!(f, "{}: unknown key", dotted(&self.path)),
         }
     }

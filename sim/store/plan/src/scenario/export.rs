@@ -6,6 +6,9 @@ use eraft_base::limits::Limit;
 use serde_json::Value as Json;
 use toml::{Table, Value};
 
+use super::error::Invalid;
+use super::faults::{Known, read_one_timed};
+use super::reader::{Section, with_root};
 use super::{Override, Scenario};
 use crate::schedule::{FaultEvent, Plan};
 
@@ -80,6 +83,18 @@ fn settings(plan: &Plan, mut root: Table) -> Table {
     root
 }
 
+/// Whether the scenario can have each of its `[[faults]]`.
+fn valid_faults(root: &Section<'_>) -> Result<Vec<bool>, Invalid> {
+    let (file, _) = super::read_settings(root)?;
+    let smallest = file.cluster.smallest();
+    let known = Known::of(&file, &smallest);
+    Ok(root
+        .tables("faults")?
+        .iter()
+        .map(|fault| read_one_timed(fault, &known, &file.phases).is_ok())
+        .collect())
+}
+
 impl Exported {
     /// `original` is the text of the scenario `file`, from which `plan` was generated.
     pub fn new(plan: &Plan, file: &str, original: &str) -> Result<Self, String> {
@@ -88,14 +103,15 @@ impl Exported {
         let invalid = |error: super::ScenarioError| {
             format!("its plan is not a valid scenario: {}: {}", error.key, error.message)
         };
-        parse(&root).map_err(invalid)?;
         let with_faults = |positions: &[usize]| {
             let faults =
                 Vec::from_iter(positions.iter().map(|position| fault_table(&plan.faults[*position])));
             root.clone().into_iter().chain([("faults".to_owned(), faults.into())]).collect::<Table>()
         };
+        let all = Vec::from_iter(0..plan.faults.len());
+        let is_valid = with_root(file, &with_faults(&all).to_string(), valid_faults).map_err(invalid)?;
         let (positions, omitted): (Vec<_>, Vec<_>) =
-            (0..plan.faults.len()).partition(|position| parse(&with_faults(&[*position])).is_ok());
+            all.into_iter().partition(|position| is_valid[*position]);
         root = with_faults(&positions);
         let (usual, checks) = (parse(&root).map_err(invalid)?.checks, &plan.configuration.checks);
         let only_in = |one: &[String], other: &[String]| {

@@ -5,7 +5,7 @@ use eraft_testbed_core::plural::count;
 
 use super::error::Invalid;
 use super::fault::{ActionKind, Hits, Profile, Trigger};
-use super::file::{KindTable, RandomTable, TimedTable};
+use super::file::{File, KindTable, RandomTable, TimedTable};
 use super::hint::nearest_or_all;
 use super::parameters::{AT_MS, DURATION_MS, MEAN_INTERVAL_MS, meanings};
 use super::reader::{Others, Section};
@@ -44,16 +44,29 @@ pub struct RandomFaults {
 /// The parties that the faults of a scenario can name.
 pub(super) struct Known<'a> {
     /// The smallest cluster that a seed can generate.
-    pub(super) cluster: &'a Cluster,
+    cluster: &'a Cluster,
     /// The most spare nodes that a seed can generate.
-    pub(super) spares_max: u64,
+    spares_max: u64,
     /// The number of clients that a fault can target.
-    pub(super) clients: u64,
+    clients: u64,
     /// The number of operators that a fault can target.
-    pub(super) operators: u64,
+    operators: u64,
 }
 
-impl Known<'_> {
+impl<'a> Known<'a> {
+    /// `smallest` is the smallest cluster of `file`.
+    pub(super) fn of(file: &File, smallest: &'a Cluster) -> Self {
+        // In a scenario without random faults every fault has to be delivered, so every run needs the clients that are hit.
+        let sure =
+            |number: &Setting<u64>| if file.random_faults.is_some() { number.high() } else { number.low() };
+        Self {
+            cluster: smallest,
+            spares_max: file.cluster.spares.high(),
+            clients: sure(&file.workload.clients),
+            operators: sure(&file.operators.operators),
+        }
+    }
+
     /// Returns an error unless some runs can have faults of this kind.
     fn check_possible(&self, kind: ActionKind) -> Result<(), String> {
         let with_spares = Cluster { spares: self.spares_max, ..self.cluster.clone() };
@@ -75,7 +88,7 @@ pub(super) fn read_timed(
     root.tables("faults")?.iter().map(|section| read_one_timed(section, known, phases)).collect()
 }
 
-fn read_one_timed(
+pub(super) fn read_one_timed(
     section: &Section<'_>,
     known: &Known<'_>,
     phases: &PhasesSettings,

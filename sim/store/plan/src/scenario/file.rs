@@ -334,7 +334,7 @@ table! {
         latency_ms: Option<Latency>,
     }
 
-    pub(super) struct SweepTable {
+    pub struct SweepTable {
         /// The number of seeds for each variant, unless `--seeds` is given.
         seeds: Option<u64>,
         /// The columns that the terminal compares, unless `--metric` is given.
@@ -343,12 +343,12 @@ table! {
         variants: Vec<VariantTable>,
     }
 
-    pub(super) struct VariantTable {
+    pub struct VariantTable {
         /// Its label in tables and plots. Defaults to its settings.
         name: Option<String>,
         /// The settings that it overrides, as in `set.cluster.nodes = 5`.
-        set: Option<Later<toml::Table>> [with = "schema::AnyTable"],
+        set: toml::Table [with = "schema::AnyTable"],
         /// Published values to show beside ours, as in `published.leaderless_ms = { mean = 475 }`. The statistics are `median`, `mean`, `p90`, `p99`, `p999` and `max`.
-        published: Option<Later<toml::Table>> [with = "schema::AnyTable"],
+        published: toml::Table [with = "schema::AnyTable"],
     }
 }

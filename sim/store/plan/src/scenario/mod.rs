@@ -54,7 +54,7 @@ pub use fault::{
 pub use faults::{RandomFault, RandomFaults, TimedFault};
 pub use file::{
     Cluster, ClusterSettings, Disk, DiskSettings, Heal, Network, NetworkSettings, Operators,
-    OperatorsSettings, Phases, PhasesSettings, Workload, WorkloadSettings,
+    OperatorsSettings, Phases, PhasesSettings, SweepTable, VariantTable, Workload, WorkloadSettings,
 };
 #[cfg_attr(
     not(madsim),
@@ -81,6 +81,7 @@ pub use variation::Variable;
 pub use who::Who;
 
 use eraft_sim_pure::scope::Scope;
+use serde::de::DeserializeOwned;
 
 use error::Invalid;
 use file::File;
@@ -146,6 +147,8 @@ pub struct Scenario {
     pub model: Model,
     /// The oracles that `--no-premises` and `--skip` leave. `checks` has no others.
     pub scope: Scope,
+    /// The experiment of `cargo sim sweep`.
+    pub sweep: SweepTable,
 }
 
 impl Scenario {
@@ -155,21 +158,9 @@ impl Scenario {
     }
 
     fn read(root: &Section<'_>, default_name: String) -> Result<Self, Invalid> {
-        nodes::check_is_table(root)?;
-        let mut file: File = root.read(Others::Keys(&[]))?;
-        consistency::check_cluster(&file.cluster)?;
+        let (file, steps) = read_settings(root)?;
         let smallest = file.cluster.smallest();
-        let steps = steps::read(root, &smallest)?;
-        consistency::complete(&mut file, root, !steps.is_empty())?;
-        // In a scenario without random faults every fault has to be delivered, so every run needs the clients that are hit.
-        let sure =
-            |number: &Setting<u64>| if file.random_faults.is_some() { number.high() } else { number.low() };
-        let known = faults::Known {
-            cluster: &smallest,
-            spares_max: file.cluster.spares.high(),
-            clients: sure(&file.workload.clients),
-            operators: sure(&file.operators.operators),
-        };
+        let known = faults::Known::of(&file, &smallest);
         let faults = faults::read_timed(root, &known, &file.phases)?;
         let random_faults = faults::read_random(root, &known)?;
         let random = random_faults.iter().flat_map(|random| &random.kinds).map(|fault| fault.profile.kind);
@@ -194,12 +185,38 @@ impl Scenario {
             steps,
             model,
             scope: Scope::ALL,
+            sweep: file.sweep,
         })
     }
 
     /// Whether the scenario has no random faults. Then every fault has to be delivered.
     pub fn is_scripted(&self) -> bool {
         self.random_faults.is_none()
+    }
+}
+
+/// Reads all but the faults.
+fn read_settings(root: &Section<'_>) -> Result<(File, Vec<Step>), Invalid> {
+    nodes::check_is_table(root)?;
+    let mut file: File = root.read(Others::Keys(&[]))?;
+    consistency::check_cluster(&file.cluster)?;
+    let steps = steps::read(root, &file.cluster.smallest())?;
+    consistency::complete(&mut file, root, !steps.is_empty())?;
+    Ok((file, steps))
+}
+
+impl VariantTable {
+    /// Reads the published values, whose metrics only a sweep knows. This is the variant at `index` in the `text` of `file`.
+    pub fn published<T: DeserializeOwned>(
+        &self,
+        index: usize,
+        file: &str,
+        text: &str,
+    ) -> Result<T, ScenarioError> {
+        let read = Section::root(&self.published.clone().into()).read(Others::Anything);
+        read.map_err(|invalid| {
+            invalid.within("published").within(index).within("variants").within("sweep").locate(file, text)
+        })
     }
 }
 

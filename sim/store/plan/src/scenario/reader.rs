@@ -11,7 +11,7 @@ use toml::{Table, Value};
 
 use super::error::{Invalid, ScenarioError, Segment};
 use super::hint::nearest_or_all;
-use super::setting::{Number, Setting};
+use super::setting::{Number, Numeric, Setting};
 use super::text;
 use super::values::OneOrMany;
 
@@ -34,7 +34,7 @@ pub(super) fn with_root<T>(
         let cause = cause.map_or_else(String::new, |why| format!("; {why}"));
         ScenarioError::new(file, text, span, "", &format!("not TOML: {message}{cause}"))
     })?;
-    read(&Section { path: Vec::new(), value: &table.into() }).map_err(|invalid| invalid.locate(file, text))
+    read(&Section::root(&table.into())).map_err(|invalid| invalid.locate(file, text))
 }
 
 /// What a table may contain besides the fields of the type as which it is read.
@@ -63,10 +63,10 @@ impl<'a> Reader<'a> {
     fn only_if<'de, V: Visitor<'de>>(
         self,
         fits: bool,
-        expected: &str,
+        refusal: impl FnOnce() -> Invalid,
         visitor: V,
     ) -> Result<V::Value, Invalid> {
-        if fits { self.deserialize_any(visitor) } else { Err(Invalid::expected(expected)) }
+        if fits { self.deserialize_any(visitor) } else { Err(refusal()) }
     }
 }
 
@@ -120,31 +120,44 @@ impl<'de> Deserializer<'de> for Reader<'_> {
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Invalid> {
-        self.only_if(self.value.is_bool(), "true or false", visitor)
+        self.only_if(self.value.is_bool(), || Invalid::expected("true or false"), visitor)
     }
 
     fn deserialize_u64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Invalid> {
-        self.only_if(self.value.as_integer() >= Some(0), u64::KIND, visitor)
+        self.only_if(self.value.as_integer() >= Some(0), || Invalid::expected_number(Numeric::Whole), visitor)
     }
 
     fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Invalid> {
-        self.only_if(self.value.is_integer() || self.value.is_float(), f64::KIND, visitor)
+        self.only_if(
+            self.value.is_integer() || self.value.is_float(),
+            || Invalid::expected_number(Numeric::Real),
+            visitor,
+        )
     }
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Invalid> {
-        self.only_if(self.value.is_str(), "a text", visitor)
+        self.only_if(self.value.is_str(), || Invalid::expected("a text"), visitor)
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Invalid> {
-        self.only_if(self.value.is_array(), "a list", visitor)
+        self.only_if(self.value.is_array(), || Invalid::expected("a list"), visitor)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Invalid> {
-        self.only_if(self.value.is_table(), "a table", visitor)
+        self.only_if(self.value.is_table(), || Invalid::expected("a table"), visitor)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Invalid> {
+        let setting = [u64::SETTING, f64::SETTING].into_iter().find(|setting| setting.type_name() == name);
+        self.deserialize_any(visitor).map_err(|invalid| setting.into_iter().fold(invalid, Invalid::of_number))
     }
 
     forward_to_deserialize_any! {
-        i8 i16 i32 i64 u8 u16 u32 f32 char str bytes byte_buf unit unit_struct newtype_struct tuple tuple_struct identifier
+        i8 i16 i32 i64 u8 u16 u32 f32 char str bytes byte_buf unit unit_struct tuple tuple_struct identifier
     }
 }
 
@@ -193,6 +206,10 @@ pub(super) struct Section<'t> {
 }
 
 impl<'t> Section<'t> {
+    pub(super) fn root(value: &'t Value) -> Self {
+        Self { path: Vec::new(), value }
+    }
+
     /// Moves an error from this table to the root.
     pub(super) fn place(&self, invalid: Invalid) -> Invalid {
         self.path.iter().cloned().rfold(invalid, Invalid::within)

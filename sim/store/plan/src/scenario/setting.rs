@@ -60,9 +60,7 @@ impl<T: Number> Setting<T> {
         };
         match self {
             Setting::Fixed(number) => one(*number),
-            Setting::Fraction(_) if !may_be_fraction => {
-                Err(Invalid::expected(&Forms::<T>(PhantomData) as &dyn serde::de::Expected))
-            }
+            Setting::Fraction(_) if !may_be_fraction => Err(Invalid::expected_number(T::SETTING)),
             Setting::Fraction(exact)
                 if exact.is_nan() || *exact < 0.0 || !bounds.contains(&T::at_least(*exact)) =>
             {
@@ -95,7 +93,7 @@ impl<T: Number> Setting<T> {
 
 impl<'de, T: Number> Deserialize<'de> for Setting<T> {
     fn deserialize<D: Deserializer<'de>>(reader: D) -> Result<Self, D::Error> {
-        reader.deserialize_any(Forms(PhantomData))
+        reader.deserialize_newtype_struct(T::SETTING.type_name(), Forms(PhantomData))
     }
 }
 
@@ -106,7 +104,7 @@ impl<'de, T: Number> Visitor<'de> for Forms<T> {
     type Value = Setting<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}, a range [low, high] or {{ choices = [..] }}", T::KIND)
+        write!(f, "{}", T::SETTING)
     }
 
     fn visit_i64<E: Error>(self, number: i64) -> Result<Setting<T>, E> {
@@ -140,10 +138,49 @@ impl<'de, T: Number> Visitor<'de> for Forms<T> {
     }
 }
 
+/// The types of numeric values in a scenario.
+#[derive(Clone, Copy, Debug)]
+pub enum Numeric {
+    Whole,
+    Real,
+    WholeSetting,
+    RealSetting,
+}
+
+impl Numeric {
+    /// The forms of a setting besides a single number.
+    pub(super) const FORMS: &str = "a range [low, high] or { choices = [..] }";
+
+    pub(super) fn is_whole(self) -> bool {
+        matches!(self, Self::Whole | Self::WholeSetting)
+    }
+
+    /// The name under which the type announces itself to a deserializer.
+    pub(super) fn type_name(self) -> &'static str {
+        match self {
+            Self::Whole => "u64",
+            Self::Real => "f64",
+            Self::WholeSetting => "Setting<u64>",
+            Self::RealSetting => "Setting<f64>",
+        }
+    }
+}
+
+impl fmt::Display for Numeric {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Whole => f.write_str("a whole number"),
+            Self::Real => f.write_str("a number"),
+            Self::WholeSetting => write!(f, "{}, {}", Self::Whole, Self::FORMS),
+            Self::RealSetting => write!(f, "{}, {}", Self::Real, Self::FORMS),
+        }
+    }
+}
+
 /// A type of number that a setting may hold.
 pub trait Number: Copy + PartialOrd + fmt::Display + DeserializeOwned {
-    /// Its name in error messages.
-    const KIND: &'static str;
+    /// The type of a setting that holds it.
+    const SETTING: Numeric;
     /// Its name in a JSON schema.
     const JSON: &'static str = "number";
     fn of_integer(number: i64) -> Option<Self>;
@@ -155,7 +192,7 @@ pub trait Number: Copy + PartialOrd + fmt::Display + DeserializeOwned {
 }
 
 impl Number for u64 {
-    const KIND: &'static str = "a whole number";
+    const SETTING: Numeric = Numeric::WholeSetting;
     const JSON: &'static str = "integer";
 
     fn of_integer(number: i64) -> Option<Self> {
@@ -176,7 +213,7 @@ impl Number for u64 {
 }
 
 impl Number for f64 {
-    const KIND: &'static str = "a number";
+    const SETTING: Numeric = Numeric::RealSetting;
 
     fn of_integer(number: i64) -> Option<Self> {
         Some(number as f64)

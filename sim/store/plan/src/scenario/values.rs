@@ -23,7 +23,7 @@ macro_rules! table {
         #[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
         $(#[$attribute])*
         $visibility struct $name {
-            $( $(#[$field_attribute])* $(#[cfg_attr(test, schemars($($schema)*))])? pub(super) $field: $type, )*
+            $( $(#[$field_attribute])* $(#[cfg_attr(test, schemars($($schema)*))])? $visibility $field: $type, )*
         }
     )* };
 }
