@@ -91,6 +91,9 @@ pub struct Artifact {
     /// One sentence for each kind of fault in the file that no longer exists, and that `plan` therefore lacks.
     #[serde(skip)]
     pub retired: Vec<String>,
+    /// Why an experiment on it cannot find its violation again.
+    #[serde(skip)]
+    pub obstacle: Option<String>,
 }
 
 /// The size of a run.
@@ -188,6 +191,7 @@ impl Artifact {
             trace_tail: outcome.trace_tail.clone(),
             unknown: Vec::new(),
             retired: Vec::new(),
+            obstacle: None,
         }
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use eraft_sim_cluster::reseed;
 use eraft_sim_pure::outcome::{Hit, Outcome, Verdict};
-use eraft_sim_schedulers::recurrence::{Ending, Trial, Variant, unchecked_oracle};
+use eraft_sim_schedulers::recurrence::{Ending, Trial, Variant};
 
 use crate::artifact::{Artifact, RunRequest};
 use crate::runner::{self, RunError, RunOptions, Simulate};
@@ -40,17 +40,6 @@ pub(crate) fn missed<'a>(recorded: &'a [Hit], outcome: &Outcome) -> Vec<&'a str>
     // The seed decides which nodes stay unhealthy.
     let is_missed = |hit: &&Hit| hit.stays().is_none() && !outcome.has_fired(&hit.fault);
     recorded.iter().filter(is_missed).map(|hit| hit.fault.as_str()).collect()
-}
-
-/// The parts of an experiment on `recorded` because of which no pass is evidence: those that this build lacks, and the check that
-/// has failed, if it is off now. A `*.premises` oracle reports under the IDs of others.
-pub(crate) fn obstacles(recorded: &Artifact, experiment: &Artifact) -> Vec<String> {
-    let skipped = || recorded.plan.configuration.checks.iter().filter(|id| !experiment.plan.checks(id));
-    let unchecked = recorded.violation.iter().filter(|violation| {
-        skipped()
-            .any(|id| *id == violation.oracle || violation.diagnosis.is_premise && id.ends_with(".premises"))
-    });
-    unchecked.map(|violation| unchecked_oracle(&violation.oracle)).chain(experiment.foreign()).collect()
 }
 
 /// Compares a run with its artifact.

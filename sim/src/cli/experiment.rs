@@ -62,10 +62,11 @@ impl Experiment {
             }
             AnyArtifact::Steps(artifact) => {
                 artifact.mutant = mutant.unwrap_or(artifact.mutant.take());
-                artifact.counterexample.restrict(scope);
+                artifact.restrict(scope);
             }
             AnyArtifact::Cluster(artifact) => {
                 artifact.mutant = mutant.unwrap_or(artifact.mutant.take());
+                let recorded = artifact.plan.configuration.checks.clone();
                 if !self.overrides.set.is_empty() {
                     let exported =
                         Exported::new(&artifact.plan, &artifact.scenario_file, &artifact.scenario_text);
@@ -81,6 +82,10 @@ impl Experiment {
                 }
                 artifact.scope = artifact.scope.and(scope);
                 artifact.plan.configuration.checks.retain(|id| scope.includes(id));
+                let skips =
+                    |oracle: &str| recorded.iter().any(|id| id == oracle) && !artifact.plan.checks(oracle);
+                artifact.obstacle =
+                    artifact.violation.as_ref().and_then(|violation| violation.obstacle(skips));
             }
         }
         Ok(any)

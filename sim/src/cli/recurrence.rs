@@ -106,7 +106,8 @@ impl Options {
         }
         records.check(path)?;
         let options = RunOptions { trace: records.trace.clone(), ..RunOptions::default() };
-        search.run_cluster(variants, recurrence::obstacles(&Artifact::read(path)?, artifact), |variant| {
+        let obstacles = artifact.obstacle.iter().cloned().chain(artifact.foreign());
+        search.run_cluster(variants, obstacles.collect(), |variant| {
             let outcome = recurrence::run(simulate, &request, variant, &options)?;
             records.write_history(&outcome)?;
             Ok(recurrence::trial(artifact, variant, &outcome))

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use eraft_base::mutants::Mutants;
 use eraft_sim_pure::counterexample::{Counterexample, Replay};
 use eraft_sim_pure::oracles::violation::keys;
-use eraft_sim_pure::oracles::{RAFT_PREMISES, SHARD_PREMISES};
 use eraft_sim_pure::outcome::Violation;
+use eraft_sim_pure::scope::Scope;
 use eraft_testbed_core::digest::hex;
 use eraft_testbed_core::files::{self, ArtifactError, file_word, malformed_at};
 use serde::{Deserialize, Serialize};
@@ -38,6 +38,9 @@ pub struct StepArtifact {
     pub shrunk_from: Option<usize>,
     /// The initial state and the steps.
     pub counterexample: Counterexample,
+    /// Why an experiment on it cannot find its violation again.
+    #[serde(skip)]
+    pub obstacle: Option<String>,
 }
 
 fn is_zero(knob: &u32) -> bool {
@@ -45,13 +48,12 @@ fn is_zero(knob: &u32) -> bool {
 }
 
 impl StepArtifact {
-    /// Whether its steps are still checked for the violation that they have shown.
-    pub fn checks_its_violation(&self) -> bool {
-        let scope = self.counterexample.scope();
-        let oracle = &self.violation.oracle;
-        // These report under the IDs of other oracles.
-        let premises = if oracle.starts_with("raft.") { RAFT_PREMISES } else { SHARD_PREMISES };
-        scope.includes(oracle) && (scope.includes(premises) || !self.violation.diagnosis.is_premise)
+    /// Runs its steps with only the oracles in `scope`.
+    pub fn restrict(&mut self, scope: Scope) {
+        let recorded = self.counterexample.scope();
+        self.obstacle =
+            self.violation.obstacle(|oracle| recorded.includes(oracle) && !scope.includes(oracle));
+        self.counterexample.restrict(scope);
     }
 
     /// Replays `counterexample` and returns its artifact together with the replay, or `None` if it does not fail.
@@ -72,6 +74,7 @@ impl StepArtifact {
             violation: replay.violation.clone()?,
             digest: replay.digest(),
             shrunk_from: None,
+            obstacle: None,
             counterexample,
         };
         Some((finding, replay))

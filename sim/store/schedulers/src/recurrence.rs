@@ -161,10 +161,10 @@ impl Search {
         let seeds = self.seeds.clone().or(artifact.seed.map(|_| usual)).unwrap_or_default();
         let seeds = artifact.seed.filter(|_| self.checks_fix).into_iter().chain(seeds);
         let variants = seeds.map(|seed| Variant { seed: Some(seed), from_ms: None }).collect();
-        let unchecked =
-            (!artifact.checks_its_violation()).then(|| unchecked_oracle(&artifact.violation.oracle));
         let report =
-            self.run(variants, needed as usize, Vec::from_iter(unchecked), |variant| Ok(run(variant)))?;
+            self.run(variants, needed as usize, Vec::from_iter(artifact.obstacle.clone()), |variant| {
+                Ok(run(variant))
+            })?;
         Ok(Report { is_of_model: artifact.seed.is_none(), ..report })
     }
 
@@ -277,13 +277,6 @@ impl Report {
         }
         facts
     }
-}
-
-/// Explains why no run can show that a failure of `oracle` is gone.
-pub fn unchecked_oracle(oracle: &str) -> String {
-    format!(
-        "this run cannot detect the recorded {oracle} violation; omit the --skip, --no-premises or --set that disables its check"
-    )
 }
 
 /// Says how rare a failure must be to escape the seeds of `runs`: the upper end of the 95% confidence interval of its rate.

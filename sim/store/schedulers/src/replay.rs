@@ -90,8 +90,8 @@ pub fn replay(
         Output::Table | Output::Plain => output::facts(out, &facts(finding, &report))?,
     }
     // A violation may have been behind a step that was skipped, or may follow the last one, at which the recorded check ended the run.
-    let is_open = report.run.verdict == Verdict::Pass
-        && (!report.skipped.is_empty() || !finding.checks_its_violation());
+    let is_open =
+        report.run.verdict == Verdict::Pass && (!report.skipped.is_empty() || finding.obstacle.is_some());
     Ok((u8::from(!report.digest_same), if is_open { Verdict::Vacuous } else { report.run.verdict }))
 }
 
@@ -112,7 +112,7 @@ fn facts(finding: &StepArtifact, report: &Report) -> Vec<(&'static str, String)>
     }
     facts.push(("digest check", word(report.digest_same).to_owned()));
     facts.push(("violation check", word(report.violation_same).to_owned()));
-    if !report.violation_same && !finding.checks_its_violation() {
+    if !report.violation_same && finding.obstacle.is_some() {
         let seeds = finding
             .seed
             .map(|seed| format!("; add --seeds {seed} to run the whole schedule"))

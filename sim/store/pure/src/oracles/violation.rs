@@ -6,7 +6,7 @@ use std::ops::{Deref, DerefMut};
 use eraft_testbed_core::verdict::Violation as Summary;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::Oracle;
+use super::{BOUNDARY_PREMISES, DRIVER_PREMISES, Oracle, RAFT_PREMISES, SHARD_PREMISES};
 use crate::diagnosis::{Diagnosis, Statement};
 
 /// The end of the message of a broken premise.
@@ -46,6 +46,16 @@ impl Violation {
     /// Like [`Self::new`], but all violations of `oracle` with the same `kind` have one fingerprint, whatever their wording.
     pub fn of_kind(oracle: &str, kind: &str, statement: impl Into<Statement>) -> Self {
         Self::new(oracle, statement).with_fingerprint(format!("{oracle}: {kind}"))
+    }
+
+    /// Says why a run cannot find this violation again, if it `skips` an oracle that may have found it. The oracles of a protocol's
+    /// rules report under the IDs of others.
+    pub fn obstacle(&self, skips: impl Fn(&str) -> bool) -> Option<String> {
+        let rules = [RAFT_PREMISES, SHARD_PREMISES, DRIVER_PREMISES, BOUNDARY_PREMISES];
+        let oracle = self.oracle.as_str();
+        (skips(oracle) || self.diagnosis.is_premise && rules.into_iter().any(skips)).then(|| {
+            format!("this run cannot detect the recorded {oracle} violation; omit the --skip, --no-premises or --set that disables its check")
+        })
     }
 
     /// Replaces the fingerprint.
