@@ -6,7 +6,6 @@ use bytes::Bytes;
 use eraft_base::types::NodeId;
 use eraft_proto::raft::HardState;
 use eraft_sim_cluster::disk::Inventory;
-use eraft_sim_oracles::observer::applies_to;
 use eraft_sim_pure::oracles::RESOURCE_DISK;
 use eraft_sim_pure::statement;
 use prost::Message as _;
@@ -20,9 +19,6 @@ const FILE_BYTES_MAX: usize = 16 << 10;
 impl Checks<'_> {
     /// Checks the disks of all nodes that have had the opportunity to clean up.
     pub(crate) fn check_disk_usage(&self) {
-        if !self.world.watcher.checks(RESOURCE_DISK) || !applies_to(&self.world.plan, RESOURCE_DISK) {
-            return;
-        }
         for node in self.world.watcher.views().into_keys().filter(|node| self.has_cleaned_up(*node)) {
             self.world.judged(RESOURCE_DISK, 1);
             let log = self.world.disk.durable(node, "log").unwrap_or_default();

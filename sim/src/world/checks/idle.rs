@@ -15,7 +15,7 @@ use eraft_node::replica::Options;
 use eraft_proto::kv::Session;
 use eraft_sim_cluster::net::HeldStream;
 use eraft_sim_cluster::world::End;
-use eraft_sim_oracles::observer::{NodeView, applies_to};
+use eraft_sim_oracles::observer::NodeView;
 use eraft_sim_plan::scenario::ActionKind;
 use eraft_sim_plan::scenario::places::{self, Place};
 use eraft_sim_pure::allowances::Allowance;
@@ -76,9 +76,6 @@ struct Counters {
 impl Checks<'_> {
     /// Waits until the cluster is idle. `healthy` are the nodes that were healed after the fault phase.
     pub(crate) async fn check_idle(&self, healthy: &[NodeId]) {
-        if !self.world.watcher.checks(RESOURCE_IDLE) || !applies_to(&self.world.plan, RESOURCE_IDLE) {
-            return;
-        }
         self.world.watcher.note("world", "phase", "idle");
         let options = Options::default();
         let patience_ms = SNAPSHOT_SILENCES * options.snapshot_silence_ms + options.snapshot_hold_ms;

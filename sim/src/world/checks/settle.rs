@@ -7,8 +7,10 @@ use eraft_base::types::{ConfigNum, GroupId, NodeId, ShardId};
 use eraft_machine::ctrler::Config;
 use eraft_proto::shardkv::Tenure;
 use eraft_proto::shardkv::tenure::{Next, Stage};
+use eraft_sim_oracles::observer::wording;
 use eraft_sim_plan::scenario::places::{self, Place};
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::oracles::SHARD_NO_LEAK;
 use eraft_sim_pure::oracles::shards::{DataKey, Known, is_here};
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
@@ -54,6 +56,19 @@ impl Checks<'_> {
         })
     }
 
+    /// Checks that the stores of the `healthy` nodes hold the data of their groups' shards and no other.
+    pub(super) async fn check_no_leak(&self, mut healthy: Vec<NodeId>) {
+        let world = self.world;
+        // A node that has left its group keeps its data, so it is not checked.
+        healthy
+            .retain(|node| world.watcher.voters(Place::of(*node)).is_none_or(|voters| voters.contains(node)));
+        // Neither is one whose disk was retired while it was not mounted.
+        healthy.retain(|node| !world.may_have_retired_disk(*node));
+        if let Err(why) = self.clean(&healthy).await {
+            world.watcher.report(wording::violation(SHARD_NO_LEAK, why));
+        }
+    }
+
     /// Waits until the durable stores of `nodes` hold the data of exactly the shards that their groups own. The error
     /// says what else they hold after a while.
     pub(crate) async fn clean(&self, nodes: &[NodeId]) -> Result<(), Statement> {
@@ -77,7 +92,7 @@ impl Checks<'_> {
         let store = self.world.disk.durable(node, &self.world.state_store(node))?;
         let found = by_shard(store.keys().map(|key| &key[..]));
         // A store without any data proves nothing, so it does not count as a check.
-        self.world.judged("shard.no_leak", u64::from(!found.is_empty()));
+        self.world.judged(SHARD_NO_LEAK, u64::from(!found.is_empty()));
 
         let has_journal = store.keys().any(|key| eraft_sim_pure::oracles::shards::is_journal(key));
         leaked(node, &owned, found).or_else(|| {

@@ -21,9 +21,6 @@ impl Checks<'_> {
     /// Adds up the states of all nodes, including dead ones. A store with rotten data that was not read since is left
     /// out, because its node cannot have noticed it yet.
     pub(crate) fn check_stored_states(&self) {
-        if !self.world.watcher.checks(ORACLE) {
-            return;
-        }
         for id in self.world.node_ids() {
             let name = self.world.state_store(id);
             let Some(store) =

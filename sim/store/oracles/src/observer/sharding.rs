@@ -23,7 +23,7 @@ impl Monitor for Configs {
     }
 
     fn counts(&self) -> Counts {
-        self.judged().map(|(oracle, checks)| (oracle.to_owned(), checks)).into()
+        self.judged().map(|(oracle, checks)| (oracle.to_owned(), checks)).collect()
     }
 }
 
@@ -70,7 +70,7 @@ impl Monitor for Shards {
     }
 
     fn counts(&self) -> Counts {
-        self.judged().map(|(oracle, checks)| (oracle.to_owned(), checks)).into()
+        self.judged().map(|(oracle, checks)| (oracle.to_owned(), checks)).collect()
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The invariants are derived from the specification and share no code with the controllers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use eraft_base::types::{ConfigNum, GroupId, NodeId, ShardId};
 use eraft_machine::ctrler::{Config, Placement, config_of_pair};
@@ -13,13 +13,8 @@ use eraft_raft::{Entry, Payload};
 use prost::Message as _;
 
 use super::Violation;
-use super::ctrler_balanced::Balanced;
-use super::ctrler_deterministic::Deterministic;
-use super::ctrler_linearizable::Linearizable;
-use super::ctrler_minimal::Minimal;
-use super::ctrler_refused::Refused;
+use super::invariant::{Component, Invariants, judge};
 use crate::diagnosis::Statement;
-use crate::diagnosis::configs as words;
 use crate::statement;
 
 /// The keys of configs begin with this.
@@ -27,6 +22,34 @@ const CONFIG_PREFIX: &[u8] = b"c/";
 
 /// All configs that were ever made, by number.
 pub type Kept = BTreeMap<ConfigNum, Config>;
+
+/// A config that one controller has written.
+pub struct Computed<'a> {
+    pub node: NodeId,
+    pub config: &'a Config,
+    /// The configs that any controller has written earlier.
+    pub kept: &'a Kept,
+}
+
+/// A config that a controller made because `group` has announced its addresses.
+pub struct Relocated<'a> {
+    pub group: &'a Group,
+    pub before: &'a Config,
+    pub config: &'a Config,
+}
+
+/// An operator's request with its answer.
+pub struct Answer<'a> {
+    pub asked: &'a Asked,
+    pub told: &'a Told,
+    /// The latest config that was in any operator's answer when this request was made.
+    pub floor: ConfigNum,
+    /// The oldest config that the controllers still keep.
+    pub oldest: ConfigNum,
+    pub kept: &'a Kept,
+    /// The groups for which an autoscaler has announced a stop. It may still be pending.
+    pub stopping: &'a BTreeSet<GroupId>,
+}
 
 /// A config that a controller made by applying an entry.
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +60,8 @@ pub struct Made<'a> {
     pub before: &'a Config,
     /// The config.
     pub config: &'a Config,
+    /// All configs.
+    pub kept: &'a Kept,
 }
 
 /// A request of an operator.
@@ -66,16 +91,26 @@ pub(crate) fn oracle_of_invalid_config(checks: &dyn Fn(&str) -> bool) -> &'stati
 }
 
 /// The state of the controllers, and its invariants.
-#[derive(Default)]
 pub struct Configs {
     kept: Kept,
     /// The oldest config that the controllers still keep.
     oldest: ConfigNum,
-    deterministic: Deterministic,
-    balanced: Balanced,
-    minimal: Minimal,
-    refused: Refused,
-    linearizable: Linearizable,
+    /// The latest config in any operator's answer.
+    told: ConfigNum,
+    stopping: BTreeSet<GroupId>,
+    invariants: Invariants,
+}
+
+impl Default for Configs {
+    fn default() -> Self {
+        Self {
+            kept: Kept::new(),
+            oldest: ConfigNum(0),
+            told: ConfigNum(0),
+            stopping: BTreeSet::new(),
+            invariants: Invariants::of(Component::Controllers),
+        }
+    }
 }
 
 /// An operator's in-flight command.
@@ -84,7 +119,6 @@ pub struct Open {
     asked: Asked,
     /// The latest config that was in any operator's answer when this request was made.
     floor: ConfigNum,
-    oldest: ConfigNum,
 }
 
 impl Configs {
@@ -114,7 +148,7 @@ impl Configs {
             return Ok(());
         }
         if let Some(Change { change: Some(change::Change::Stop(stop)) }) = &change {
-            self.refused.stopping.insert(GroupId(stop.group));
+            self.stopping.insert(GroupId(stop.group));
         }
         let latest = self.kept.last_key_value().map(|(num, _)| *num);
         let mut made = None;
@@ -130,61 +164,39 @@ impl Configs {
                 }
                 None => continue,
             };
-            let same = self.deterministic.made(node, &config, &self.kept);
-            judge("ctrler.deterministic", checks, same)?;
+            let computed = Computed { node, config: &config, kept: &self.kept };
+            self.invariants.check(checks, |it| it.computed(&computed))?;
             made = made.max(Some(config.num));
             self.kept.entry(config.num).or_insert(config);
         }
         // Otherwise an earlier controller has made this config, or the command was refused.
         let Some(num) = made.filter(|_| made > latest) else { return Ok(()) };
-        if let (Some(group), Some(latest)) = (relocated, latest) {
-            let held = check_relocation(&group, &self.kept[&latest], &self.kept[&num]).map_err(|flaw| {
-                let group = GroupId(group.group);
-                statement!(
-                    "{node} creates config {num} for the new addresses of {group}, but that config {flaw}",
-                    node,
-                    num,
-                    group,
-                    flaw
-                )
-            });
-            return judge("ctrler.refused", checks, held);
-        }
-        change.map_or(Ok(()), |change| self.made(node, num, &change, checks))
-    }
-
-    fn made(
-        &mut self,
-        node: NodeId,
-        num: ConfigNum,
-        change: &Change,
-        checks: &dyn Fn(&str) -> bool,
-    ) -> Result<(), Violation> {
-        let config = &self.kept[&num];
-        let empty = Config::empty(config.shards.len());
-        let before = num.0.checked_sub(1).and_then(|before| self.kept.get(&ConfigNum(before)));
-        let made = Made { change, before: before.unwrap_or(&empty), config };
+        let (kept, config) = (&self.kept, &self.kept[&num]);
         let by_node = |predicate: Statement| statement!("{node} {predicate}", node, predicate);
-        judge("ctrler.refused", checks, self.refused.made(&made, &self.kept).map_err(by_node))?;
-        judge("ctrler.balanced", checks, self.balanced.made(&made).map_err(by_node))?;
-        judge("ctrler.minimal", checks, self.minimal.made(&made).map_err(by_node))
+        if let (Some(group), Some(latest)) = (&relocated, latest) {
+            let relocated = Relocated { group, before: &kept[&latest], config };
+            return self.invariants.check(checks, |it| it.relocated(&relocated).map_err(by_node));
+        }
+        let Some(change) = &change else { return Ok(()) };
+        let empty = Config::empty(config.shards.len());
+        let before = num.0.checked_sub(1).and_then(|before| kept.get(&ConfigNum(before)));
+        let made = Made { change, before: before.unwrap_or(&empty), config, kept };
+        self.invariants.check(checks, |it| it.made(&made).map_err(by_node))
     }
 
     /// Notes that an operator makes a request; returns what is needed to check the response.
     pub fn asked(&self, asked: Asked) -> Open {
-        Open { asked, floor: self.linearizable.told(), oldest: self.oldest }
+        Open { asked, floor: self.told }
     }
 
     /// Checks the answer to an operator's request.
     pub fn told(&mut self, open: &Open, told: &Told, checks: &dyn Fn(&str) -> bool) -> Result<(), Violation> {
-        judge("ctrler.deterministic", checks, self.deterministic.told(&open.asked, told, &self.kept))?;
-        if let (Asked::Change(change), Told::Refused) = (&open.asked, told) {
-            let within = self.kept.range(open.floor..).map(|(_, config)| config);
-            let refused = self.refused.told(change, within, &self.kept, open.oldest.max(self.oldest));
-            judge("ctrler.refused", checks, refused)?;
+        if let Told::Made(latest) | Told::Config(_, _, latest) = told {
+            self.told = self.told.max(*latest);
         }
-        let fits = self.linearizable.fits(&open.asked, open.floor, told);
-        judge("ctrler.linearizable", checks, fits)
+        let Self { kept, oldest, stopping, .. } = self;
+        let answer = Answer { asked: &open.asked, told, floor: open.floor, oldest: *oldest, kept, stopping };
+        self.invariants.check(checks, |it| it.told(&answer))
     }
 
     /// The config of this number, if it was made.
@@ -203,26 +215,8 @@ impl Configs {
     }
 
     /// How often each invariant compared something.
-    pub fn judged(&self) -> [(&'static str, u64); 5] {
-        [
-            ("ctrler.deterministic", self.deterministic.judged),
-            ("ctrler.balanced", self.balanced.judged),
-            ("ctrler.minimal", self.minimal.judged),
-            ("ctrler.refused", self.refused.judged),
-            ("ctrler.linearizable", self.linearizable.judged),
-        ]
-    }
-}
-
-pub(super) fn judge(
-    oracle: &str,
-    checks: &dyn Fn(&str) -> bool,
-    held: Result<(), impl Into<Statement>>,
-) -> Result<(), Violation> {
-    match held {
-        // The messages list groups and shards, which the shrinker must be free to remove.
-        Err(statement) if checks(oracle) => Err(Violation::new(oracle, statement).with_fingerprint(oracle)),
-        _ => Ok(()),
+    pub fn judged(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        self.invariants.judged()
     }
 }
 
@@ -245,38 +239,6 @@ fn relocation_of(entry: &Entry) -> Option<Group> {
         command::Operation::Advertise(Advertise { group, config: Some(_), .. }) => group,
         _ => None,
     }
-}
-
-/// Checks that only the addresses of `group`, which may have left, and those of the groups that it displaces have changed.
-/// The error is a predicate of `after`.
-fn check_relocation(group: &Group, before: &Config, after: &Config) -> Result<(), Statement> {
-    let id = GroupId(group.group);
-    if after.addresses(id).is_none_or(|listed| listed.as_slice() != group.addresses) {
-        return Err(statement!(
-            "lists it at {actual} instead of {expected}",
-            actual = after.addresses(id).map_or_else(|| "no address".to_owned(), ToString::to_string),
-            expected = group.addresses.join(",")
-        ));
-    }
-    if after.shards != before.shards || !after.groups.keys().eq(before.groups.keys()) {
-        return Err(statement!(
-            "also changes shards or groups: it {change}",
-            change = words::difference(after, before)
-        ));
-    }
-    for (other, old) in
-        before.groups.iter().filter(|(other, old)| **other != id && after.groups[*other] != **old)
-    {
-        let mut taken =
-            after.groups.iter().filter(|(taker, _)| *taker != other).flat_map(|(_, new)| new.as_slice());
-        if !taken.any(|address| old.as_slice().contains(address)) {
-            return Err(statement!(
-                "also changes the addresses of {other}, which no other group has taken",
-                other
-            ));
-        }
-    }
-    Ok(())
 }
 
 /// The pinned shards, each with its group.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use eraft_base::types::GroupId;
 
+use super::Invariant;
 use super::configs::{Made, level_shares};
 use crate::diagnosis::Statement;
 use crate::diagnosis::configs as words;
@@ -15,12 +16,15 @@ use crate::statement;
 /// The invariant.
 #[derive(Default)]
 pub struct Balanced {
-    pub(super) judged: u64,
+    judged: u64,
 }
 
-impl Balanced {
-    /// The error is a predicate of the controller.
-    pub(super) fn made(&mut self, made: &Made<'_>) -> Result<(), Statement> {
+impl Invariant for Balanced {
+    fn judged(&self) -> u64 {
+        self.judged
+    }
+
+    fn made(&mut self, made: &Made<'_>) -> Result<(), Statement> {
         let config = made.config;
         config
             .check()

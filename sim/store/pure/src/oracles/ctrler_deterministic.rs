@@ -3,10 +3,10 @@
 //! Source: state machine replication (Schneider 1990). eRaft's controllers returned different configs for the same
 //! query after a restart (B2), and assigned shards in hash map order (B32).
 
-use eraft_base::types::NodeId;
 use eraft_machine::ctrler::{Config, SHARDS_DEFAULT};
 
-use super::configs::{Asked, Kept, Told};
+use super::Invariant;
+use super::configs::{Answer, Asked, Computed, Told};
 use crate::diagnosis::Statement;
 use crate::diagnosis::configs as words;
 use crate::statement;
@@ -14,12 +14,15 @@ use crate::statement;
 /// The invariant.
 #[derive(Default)]
 pub struct Deterministic {
-    pub(super) judged: u64,
+    judged: u64,
 }
 
-impl Deterministic {
-    /// Checks a config that `node` made: it has to be the same as the other controllers'.
-    pub(super) fn made(&mut self, node: NodeId, config: &Config, kept: &Kept) -> Result<(), Statement> {
+impl Invariant for Deterministic {
+    fn judged(&self) -> u64 {
+        self.judged
+    }
+
+    fn computed(&mut self, &Computed { node, config, kept }: &Computed<'_>) -> Result<(), Statement> {
         let Some(known) = kept.get(&config.num) else { return Ok(()) };
         self.judged += 1;
         if known == config {
@@ -33,8 +36,7 @@ impl Deterministic {
         ))
     }
 
-    /// Checks the config in an answer to an operator.
-    pub(super) fn told(&mut self, asked: &Asked, told: &Told, kept: &Kept) -> Result<(), Statement> {
+    fn told(&mut self, &Answer { asked, told, kept, .. }: &Answer<'_>) -> Result<(), Statement> {
         let (Asked::Query(number), Told::Config(Some(config), ..)) = (asked, told) else { return Ok(()) };
         self.judged += 1;
         if let Some(number) = number

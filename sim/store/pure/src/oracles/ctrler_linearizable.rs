@@ -9,32 +9,28 @@ use std::collections::BTreeSet;
 
 use eraft_base::types::ConfigNum;
 
-use super::configs::{Asked, Told};
+use super::Invariant;
+use super::configs::{Answer, Asked, Told};
 use crate::diagnosis::Statement;
 use crate::statement;
 
 /// The invariant.
 #[derive(Default)]
 pub struct Linearizable {
-    /// The latest config in any operator's answer.
-    told: ConfigNum,
     /// Configs that were reported to an operator as the result of a command.
     made: BTreeSet<ConfigNum>,
-    pub(super) judged: u64,
+    judged: u64,
 }
 
-impl Linearizable {
-    /// The latest config in any operator's answer.
-    pub(super) fn told(&self) -> ConfigNum {
-        self.told
+impl Invariant for Linearizable {
+    fn judged(&self) -> u64 {
+        self.judged
     }
 
-    /// Checks an answer. `floor` is the value of [`Linearizable::told`] when the request was made.
-    pub(super) fn fits(&mut self, asked: &Asked, floor: ConfigNum, told: &Told) -> Result<(), Statement> {
+    fn told(&mut self, &Answer { asked, told, floor, .. }: &Answer<'_>) -> Result<(), Statement> {
         self.judged += 1;
         match (asked, told) {
             (Asked::Change(_), Told::Made(num)) => {
-                self.told = self.told.max(*num);
                 // The command that sets the number of shards makes config 0.
                 if !self.made.insert(*num) {
                     return Err(statement!(
@@ -52,7 +48,6 @@ impl Linearizable {
                 }
             }
             (Asked::Query(number), Told::Config(config, oldest, latest)) => {
-                self.told = self.told.max(*latest);
                 if *latest < floor {
                     return Err(statement!(
                         "the controllers report config {actual} as the latest, although an operator had \

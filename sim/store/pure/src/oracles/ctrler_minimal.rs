@@ -9,6 +9,7 @@ use eraft_base::types::GroupId;
 use eraft_machine::ctrler::Placement;
 use eraft_messages::ctrler::change::Change as Of;
 
+use super::Invariant;
 use super::configs::{Made, level_shares, pins};
 use crate::diagnosis::Statement;
 use crate::diagnosis::configs as words;
@@ -18,7 +19,7 @@ use crate::statement;
 /// The invariant.
 #[derive(Default)]
 pub struct Minimal {
-    pub(super) judged: u64,
+    judged: u64,
 }
 
 /// The group that has the data of a shard.
@@ -26,10 +27,13 @@ fn home(placement: &Placement) -> Option<GroupId> {
     placement.owner.or(placement.source.map(|source| source.group))
 }
 
-impl Minimal {
-    /// The error is a predicate of the controller.
-    pub(super) fn made(&mut self, made: &Made<'_>) -> Result<(), Statement> {
-        let Made { config, before, change } = made;
+impl Invariant for Minimal {
+    fn judged(&self) -> u64 {
+        self.judged
+    }
+
+    fn made(&mut self, made: &Made<'_>) -> Result<(), Statement> {
+        let Made { config, before, change, .. } = made;
         // A rollback goes to the placement of an earlier config, a reassignment moves the shards that it names, and the other
         // two commands move no shards.
         if matches!(

@@ -11,7 +11,8 @@ use eraft_machine::ctrler::{Config, Placement, SHARDS_MAX};
 use eraft_messages::ctrler::change::Change as Of;
 use eraft_messages::ctrler::{Change, Group};
 
-use super::configs::{Kept, Made, pins};
+use super::Invariant;
+use super::configs::{Answer, Asked, Kept, Made, Relocated, Told, pins};
 use crate::diagnosis::Statement;
 use crate::diagnosis::configs as words;
 use crate::diagnosis::words::count;
@@ -20,17 +21,18 @@ use crate::statement;
 /// The invariant.
 #[derive(Default)]
 pub struct Refused {
-    pub(super) judged: u64,
-    /// The groups for which an autoscaler has announced a stop. It may still be pending.
-    pub(super) stopping: BTreeSet<GroupId>,
+    judged: u64,
 }
 
-impl Refused {
-    /// Checks a new config: its command must be valid, and the config must be its result. The error is a predicate of the
-    /// controller.
-    pub(super) fn made(&mut self, made: &Made<'_>, kept: &Kept) -> Result<(), Statement> {
+impl Invariant for Refused {
+    fn judged(&self) -> u64 {
+        self.judged
+    }
+
+    /// The command must be valid, and the config must be its result.
+    fn made(&mut self, made: &Made<'_>) -> Result<(), Statement> {
         self.judged += 1;
-        let Made { change, before, config } = made;
+        let Made { change, before, config, kept } = made;
         if let Some(why) = nonsense(change, before, kept, ConfigNum(0)) {
             return Err(statement!(
                 "accepts a command to {command} and creates config {num}, although {why}",
@@ -50,15 +52,23 @@ impl Refused {
         }
     }
 
-    /// Checks the rejection of a command: the command must be invalid in one of the configs `within`, which were the
-    /// latest at some time since it was given.
-    pub(super) fn told<'a>(
+    fn relocated(&mut self, &Relocated { group, before, config }: &Relocated<'_>) -> Result<(), Statement> {
+        check_relocation(group, before, config).map_err(|flaw| {
+            statement!(
+                "creates config {num} for the new addresses of {group}, but that config {flaw}",
+                num = config.num,
+                group = GroupId(group.group),
+                flaw
+            )
+        })
+    }
+
+    /// A rejected command must be invalid in one of the configs that were the latest at some time since it was given.
+    fn told(
         &mut self,
-        change: &Change,
-        within: impl Iterator<Item = &'a Config>,
-        kept: &Kept,
-        oldest: ConfigNum,
+        &Answer { asked, told, floor, oldest, kept, stopping }: &Answer<'_>,
     ) -> Result<(), Statement> {
+        let (Asked::Change(change), Told::Refused) = (asked, told) else { return Ok(()) };
         self.judged += 1;
         // Only the first command of all may choose the number of shards. A later one is refused even if it repeats the
         // same number.
@@ -66,18 +76,16 @@ impl Refused {
             return Ok(());
         }
         let meets_stop = match &change.change {
-            Some(Of::Join(join)) => {
-                join.groups.iter().any(|group| self.stopping.contains(&GroupId(group.group)))
-            }
+            Some(Of::Join(join)) => join.groups.iter().any(|group| stopping.contains(&GroupId(group.group))),
             Some(Of::Rollback(num)) => kept
                 .get(&ConfigNum(*num))
-                .is_some_and(|to| to.groups.keys().any(|group| self.stopping.contains(group))),
+                .is_some_and(|to| to.groups.keys().any(|group| stopping.contains(group))),
             _ => false,
         };
         if meets_stop {
             return Ok(());
         }
-        let mut configs: Vec<&Config> = within.collect();
+        let mut configs: Vec<&Config> = kept.range(floor..).map(|(_, config)| config).collect();
         let empty =
             Config::empty(kept.first_key_value().map_or(SHARDS_MAX, |(_, config)| config.shards.len()));
         if configs.is_empty() {
@@ -93,6 +101,38 @@ impl Refused {
             )),
         }
     }
+}
+
+/// Checks that only the addresses of `group`, which may have left, and those of the groups that it displaces have changed.
+/// The error is a predicate of `after`.
+fn check_relocation(group: &Group, before: &Config, after: &Config) -> Result<(), Statement> {
+    let id = GroupId(group.group);
+    if after.addresses(id).is_none_or(|listed| listed.as_slice() != group.addresses) {
+        return Err(statement!(
+            "lists it at {actual} instead of {expected}",
+            actual = after.addresses(id).map_or_else(|| "no address".to_owned(), ToString::to_string),
+            expected = group.addresses.join(",")
+        ));
+    }
+    if after.shards != before.shards || !after.groups.keys().eq(before.groups.keys()) {
+        return Err(statement!(
+            "also changes shards or groups: it {change}",
+            change = words::difference(after, before)
+        ));
+    }
+    for (other, old) in
+        before.groups.iter().filter(|(other, old)| **other != id && after.groups[*other] != **old)
+    {
+        let mut taken =
+            after.groups.iter().filter(|(taker, _)| *taker != other).flat_map(|(_, new)| new.as_slice());
+        if !taken.any(|address| old.as_slice().contains(address)) {
+            return Err(statement!(
+                "also changes the addresses of {other}, which no other group has taken",
+                other
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Why `change` is invalid after `config`, or `None` if it is valid.

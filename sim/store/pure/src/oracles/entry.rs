@@ -49,7 +49,7 @@ pub struct Oracle {
     pub assumes: &'static [Assumption],
     /// Whether only some settings and faults give it anything to check, so that a campaign need not exercise it.
     pub may_be_idle: bool,
-    /// Creates its check, if that needs only the steps of one Raft group.
+    /// Creates its check, if that needs only the steps of one Raft group, of the controllers or of the shard groups.
     pub invariant: Option<fn() -> Box<dyn Invariant>>,
 }
 

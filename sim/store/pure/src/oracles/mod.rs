@@ -2,7 +2,7 @@
 //!
 //! An entry begins with the name of a constant for its ID, the ID, its [`Class`], and the runs to which it [`Applies`]. The other
 //! fields of [`Oracle`] follow; `assumes`, `may_be_idle` and `invariant` are optional. Of two invariants that one step violates, the
-//! earlier one is reported.
+//! earlier one is reported, unless only that one is a premise.
 
 mod ack_durable;
 pub mod adjacent_majorities;
@@ -18,6 +18,7 @@ mod ctrler_refused;
 mod election_safety;
 mod entry;
 pub mod facts;
+mod invariant;
 mod leader_append_only;
 mod leader_completeness;
 mod log_matching;
@@ -42,7 +43,8 @@ pub use entry::{
     Applies, Assumption, Class, OVERTAKING, Oracle, TXN_UNPROVED, ids, occasions_key, of_clusters,
     overtaking_key,
 };
-pub use suite::{Invariant, Kind, Step, Suite};
+pub use invariant::Invariant;
+pub use suite::{Kind, Step, Suite};
 pub use violation::Violation;
 
 use entry::Assumption::{
@@ -142,26 +144,32 @@ catalogue! {
     CTRLER_DETERMINISTIC = "ctrler.deterministic", Safety, WithControllers {
         about: "all controllers compute and return the same configs",
         source: "Schneider 1990; eRaft's B2 and B32",
+        invariant: ctrler_deterministic::Deterministic,
     }
     CTRLER_BALANCED = "ctrler.balanced", Premise, WithControllers {
         about: "every shard is assigned to a joined group, as evenly as pins allow",
         source: "MIT 6.824, lab 4A; eRaft's B10",
+        invariant: ctrler_balanced::Balanced,
     }
     CTRLER_MINIMAL = "ctrler.minimal", Premise, WithControllers {
         about: "rebalancing moves as few shards as possible",
         source: "MIT 6.824, lab 4A",
+        invariant: ctrler_minimal::Minimal,
     }
     CTRLER_REFUSED = "ctrler.refused", Safety, WithControllers {
         about: "each config reflects its command, and an invalid command creates no config",
         source: "MIT 6.824, lab 4A; eRaft's B9, B10 and B18",
+        invariant: ctrler_refused::Refused,
     }
     CTRLER_LINEARIZABLE = "ctrler.linearizable", Safety, WithControllers {
         about: "the controllers' responses are consistent with a single order of configs",
         source: "Herlihy and Wing 1990",
+        invariant: ctrler_linearizable::Linearizable,
     }
     SHARD_SINGLE_OWNER = "shard.single_owner", Safety, WithShards {
         about: "at most one group serves a shard and accepts its writes in any epoch",
         source: "MIT 6.824, lab 4B",
+        invariant: shard_single_owner::SingleOwner,
     }
     SHARD_PREMISES = "shard.premises", Premise, IfNamed {
         about: "every config and migration step follows the protocol's rules; a broken rule is reported under the property that depends on it",
@@ -170,10 +178,12 @@ catalogue! {
     SHARD_NO_LOSS = "shard.no_loss", Safety, WithShards {
         about: "a shard's data is never lost: it arrives unchanged, and the old owner keeps it until the new one has committed it",
         source: "MIT 6.824, lab 4B, challenge 1",
+        invariant: shard_no_loss::NoLoss,
     }
     SHARD_CONFIG_ORDER = "shard.config_order", Safety, WithShards {
         about: "groups adopt configs one at a time, in order",
         source: "MIT 6.824, lab 4B",
+        invariant: shard_config_order::ConfigOrder,
     }
     SHARD_NO_LEAK = "shard.no_leak", Liveness, WithShards {
         about: "after migrations finish, each store holds exactly the shards that its group owns",

@@ -11,7 +11,8 @@ use eraft_messages::ctrler;
 use eraft_messages::shardkv::command::Operation;
 use prost::Message as _;
 
-use super::shards::{Known, Step, is_deleting};
+use super::Invariant;
+use super::shards::Step;
 use crate::diagnosis::Statement;
 use crate::diagnosis::configs as words;
 use crate::exemptions::Exemption;
@@ -20,19 +21,15 @@ use crate::statement;
 /// The invariant.
 #[derive(Default)]
 pub struct ConfigOrder {
-    /// A group that has lost its disks, and the config up to which it had handed over every shard that it was given.
-    finished: Option<(GroupId, u64)>,
-    pub(super) judged: u64,
+    judged: u64,
 }
 
-impl ConfigOrder {
-    /// Notes that `group` has lost its disks, which held `known`.
-    pub(super) fn lose(&mut self, group: GroupId, known: &Known) {
-        let held = known.tenures.values().flatten().filter(|tenure| !is_deleting(tenure));
-        self.finished = Some((group, held.map(|tenure| tenure.born - 1).fold(known.adopted.0, u64::min)));
+impl Invariant for ConfigOrder {
+    fn judged(&self) -> u64 {
+        self.judged
     }
 
-    pub(super) fn step(&mut self, step: &Step<'_>) -> Result<(), Statement> {
+    fn applied(&mut self, step: &Step<'_>) -> Result<(), Statement> {
         let (before, after) = (step.before.adopted, step.after.adopted);
         if before == after {
             return Ok(());
@@ -60,7 +57,7 @@ impl ConfigOrder {
         let config = decoded
             .and_then(Config::try_from)
             .map_err(|why| statement!("{group} adopts an invalid config {after}: {why}", group, after))?;
-        let has_lost_disks = self.finished.is_some_and(|(lost, _)| lost == group);
+        let has_lost_disks = step.finished.is_some_and(|(lost, _)| lost == group);
         if Exemption::LostHandovers.applies(has_lost_disks && after.0 < adopt.oldest) {
             let home = |shard| step.kept.get(&after)?.placement(shard)?.home();
             return match config.shards_of(group).find(|shard| home(*shard) != Some(group)) {
@@ -77,7 +74,7 @@ impl ConfigOrder {
         let skipped = (before.0 + 1..after.0).map(ConfigNum);
         let holds = step.before.tenures.values().any(|tenures| !tenures.is_empty());
         let has_left = step.kept.get(&after).is_some_and(|config| !config.groups.contains_key(&group));
-        let finished = self.finished.filter(|(lost, _)| *lost == group && has_left && !holds);
+        let finished = step.finished.filter(|(lost, _)| *lost == group && has_left && !holds);
         let missed = skipped
             .filter(|num| !Exemption::NewGroup.applies(finished.is_some_and(|(_, last)| num.0 <= last)))
             .filter_map(|num| step.kept.get(&num))

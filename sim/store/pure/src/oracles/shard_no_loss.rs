@@ -10,7 +10,8 @@ use eraft_machine::ctrler::Source;
 use eraft_messages::shardkv as pb;
 use eraft_messages::shardkv::command::Operation;
 
-use super::shards::{DataKey, LostEpochs, Step, is_deleting, is_here, is_leaving};
+use super::Invariant;
+use super::shards::{DataKey, Step, is_deleting, is_here, is_leaving};
 use crate::diagnosis::Statement;
 use crate::statement;
 
@@ -31,12 +32,15 @@ fn origin(source: Option<Source>) -> Statement {
 /// The invariant.
 #[derive(Default)]
 pub struct NoLoss {
-    pub(super) lost: LostEpochs,
-    pub(super) judged: u64,
+    judged: u64,
 }
 
-impl NoLoss {
-    pub(super) fn step(&mut self, step: &Step<'_>) -> Result<(), Statement> {
+impl Invariant for NoLoss {
+    fn judged(&self) -> u64 {
+        self.judged
+    }
+
+    fn applied(&mut self, step: &Step<'_>) -> Result<(), Statement> {
         for (shard, before, after) in step.changed() {
             for now in after {
                 let then = before.iter().find(|then| then.born == now.born);
@@ -55,7 +59,9 @@ impl NoLoss {
             _ => Ok(()),
         }
     }
+}
 
+impl NoLoss {
     /// Checks a tenure that begins empty: the shard must have no earlier owner.
     fn begins(&mut self, step: &Step<'_>, shard: ShardId, now: &pb::Tenure) -> Result<(), Statement> {
         let given = step.kept.get(&ConfigNum(now.epoch)).and_then(|config| config.placement(shard));
@@ -70,7 +76,7 @@ impl NoLoss {
         let at_source = source
             .and_then(|from| step.tenure(shard, &pb::TenureId { group: from.group.0, epoch: from.epoch.0 }));
         let is_finished = at_source.is_none_or(is_deleting);
-        if source == found || (is_synthetic && is_finished && self.lost.contains(&[step.group.0], now.epoch))
+        if source == found || (is_synthetic && is_finished && step.lost.contains(&[step.group.0], now.epoch))
         {
             return Ok(());
         }
@@ -86,7 +92,7 @@ impl NoLoss {
 
     /// Checks an arrival: the data must be the same as at the source, and the source must still have it.
     fn arrives(&mut self, step: &Step<'_>, shard: ShardId, now: &pb::Tenure) -> Result<(), Statement> {
-        let is_intact = |source: &&pb::TenureId| !self.lost.contains(&[step.group.0, source.group], now.born);
+        let is_intact = |source: &&pb::TenureId| !step.lost.contains(&[step.group.0, source.group], now.born);
         let Some(source) = now.source.as_ref().filter(is_intact) else { return Ok(()) };
         self.judged += 1;
         let what = statement!(
@@ -143,7 +149,7 @@ impl NoLoss {
             return Err(statement!("{what}, although no group has taken the shard over", what));
         };
         match step.tenure(shard, next) {
-            _ if self.lost.contains(&[step.group.0, next.group], next.epoch) => Ok(()),
+            _ if step.lost.contains(&[step.group.0, next.group], next.epoch) => Ok(()),
             Some(taken) if is_here(taken) || is_deleting(taken) => Ok(()),
             _ => Err(statement!(
                 "{what}, before the new owner {owner} has received it",
@@ -164,7 +170,7 @@ impl NoLoss {
             let is_spare = |tenure: &pb::Tenure| {
                 let source = tenure.source.and_then(|source| step.tenure(shard, &source));
                 let is_lost =
-                    tenure.source.is_some_and(|source| self.lost.contains(&[source.group], tenure.born));
+                    tenure.source.is_some_and(|source| step.lost.contains(&[source.group], tenure.born));
                 is_deleting(tenure) || (!is_here(tenure) && (is_lost || source.is_some_and(is_here)))
             };
             if key.shard != shard || key.born != delete.born || !tenure.is_some_and(is_spare) {

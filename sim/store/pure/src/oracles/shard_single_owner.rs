@@ -10,7 +10,8 @@ use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_messages::shardkv as pb;
 use eraft_messages::shardkv::command::Operation;
 
-use super::shards::{DataKey, Known, LostEpochs, Step, is_here, is_leaving, serving};
+use super::Invariant;
+use super::shards::{DataKey, Known, Step, is_here, is_leaving, serving};
 use crate::diagnosis::{Key, Statement};
 use crate::statement;
 
@@ -19,21 +20,24 @@ use crate::statement;
 pub struct SingleOwner {
     /// For each shard, the latest tenure that has all of the data, so that it could serve.
     latest: BTreeMap<ShardId, (u64, GroupId)>,
-    pub(super) lost: LostEpochs,
-    pub(super) judged: u64,
+    judged: u64,
 }
 
-impl SingleOwner {
-    pub(super) fn step(&mut self, step: &Step<'_>) -> Result<(), Statement> {
+impl Invariant for SingleOwner {
+    fn judged(&self) -> u64 {
+        self.judged
+    }
+
+    fn applied(&mut self, step: &Step<'_>) -> Result<(), Statement> {
         for (shard, _, after) in step.changed() {
             // A group serves the shard if it has all of the data and no later owner is named.
             if let Some(last) = after.last().filter(|last| is_here(last) && last.next.is_none())
-                && !self.lost.contains(&[step.group.0], last.epoch)
+                && !step.lost.contains(&[step.group.0], last.epoch)
             {
                 self.has_all(step, shard, last.epoch)?;
                 let group = step.group;
                 // A group that replays its configs accepts no writes in the tenures that it had already ended.
-                let is_replayed = |id: &GroupId, it: &pb::Tenure| matches!(it.next, Some(pb::tenure::Next::Group(next)) if self.lost.contains(&[id.0], next.epoch));
+                let is_replayed = |id: &GroupId, it: &pb::Tenure| matches!(it.next, Some(pb::tenure::Next::Group(next)) if step.lost.contains(&[id.0], next.epoch));
                 let still = |id, known: &Known| {
                     known.of(shard).iter().any(|it| is_leaving(it) && !is_replayed(id, it))
                 };
@@ -87,7 +91,9 @@ impl SingleOwner {
         }
         self.has_all(step, shard, tenure.epoch)
     }
+}
 
+impl SingleOwner {
     fn has_all(&mut self, step: &Step<'_>, shard: ShardId, epoch: u64) -> Result<(), Statement> {
         let group = step.group;
         let given = step.kept.get(&ConfigNum(epoch)).and_then(|config| config.placement(shard));

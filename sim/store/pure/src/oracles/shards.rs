@@ -13,10 +13,8 @@ use eraft_raft::{Entry, Payload};
 use prost::Message as _;
 
 use super::Violation;
-use super::configs::{Kept, judge};
-use super::shard_config_order::ConfigOrder;
-use super::shard_no_loss::NoLoss;
-use super::shard_single_owner::SingleOwner;
+use super::configs::Kept;
+use super::invariant::{Component, Invariants, judge};
 use crate::coverage::Placement;
 use crate::diagnosis::{Key, Statement};
 use crate::exemptions::Exemption;
@@ -101,6 +99,9 @@ pub struct Step<'a> {
     pub all: &'a BTreeMap<GroupId, Known>,
     /// All configs.
     pub kept: &'a Kept,
+    pub(super) lost: LostEpochs,
+    /// A group that has lost its disks, and the config up to which it had handed over every shard that it was given.
+    pub(super) finished: Option<(GroupId, u64)>,
 }
 
 impl Step<'_> {
@@ -202,12 +203,11 @@ impl LostEpochs {
 }
 
 /// All groups, and their invariants.
-#[derive(Default)]
 pub struct Shards {
     groups: BTreeMap<GroupId, Known>,
-    single_owner: SingleOwner,
-    no_loss: NoLoss,
-    config_order: ConfigOrder,
+    invariants: Invariants,
+    lost: LostEpochs,
+    finished: Option<(GroupId, u64)>,
     /// Where each (shard, session, number) took effect.
     executed: BTreeMap<(ShardId, u64, u64, u64), (GroupId, Index)>,
     executions: u64,
@@ -217,6 +217,22 @@ pub struct Shards {
     pub migrations: u64,
     /// The moments of migration in the last entry.
     pub turns: Vec<Turn>,
+}
+
+impl Default for Shards {
+    fn default() -> Self {
+        Self {
+            groups: BTreeMap::new(),
+            invariants: Invariants::of(Component::Shards),
+            lost: LostEpochs::default(),
+            finished: None,
+            executed: BTreeMap::new(),
+            executions: 0,
+            effects: Vec::new(),
+            migrations: 0,
+            turns: Vec::new(),
+        }
+    }
 }
 
 impl Shards {
@@ -252,10 +268,10 @@ impl Shards {
                 after: &after,
                 all: &self.groups,
                 kept,
+                lost: self.lost,
+                finished: self.finished,
             };
-            held = judge("shard.config_order", checks, self.config_order.step(&step))
-                .and_then(|()| judge("shard.single_owner", checks, self.single_owner.step(&step)))
-                .and_then(|()| judge("shard.no_loss", checks, self.no_loss.step(&step)));
+            held = self.invariants.check(checks, |it| it.applied(&step));
             self.turns = turns(&step);
             self.migrations += self.turns.iter().filter(|turn| **turn == Turn::Arrival).count() as u64;
             if let Operation::Client(client) = operation {
@@ -308,10 +324,10 @@ impl Shards {
 
     /// Notes that `group` has lost its disks during `config`, and will replay the configs up to that one without data.
     pub fn lose(&mut self, group: GroupId, config: ConfigNum) {
-        self.config_order.lose(group, self.groups.get(&group).unwrap_or(&Known::default()));
-        self.forget(group);
-        self.no_loss.lost = LostEpochs(Some((group, config)));
-        self.single_owner.lost = self.no_loss.lost;
+        let known = self.groups.remove(&group).unwrap_or_default();
+        let held = known.tenures.values().flatten().filter(|tenure| !is_deleting(tenure));
+        self.finished = Some((group, held.map(|tenure| tenure.born - 1).fold(known.adopted.0, u64::min)));
+        self.lost = LostEpochs(Some((group, config)));
     }
 
     /// Takes `group` back to the entry `kept` with the writes of `undo`.
@@ -328,13 +344,8 @@ impl Shards {
     }
 
     /// How often each invariant compared something.
-    pub fn judged(&self) -> [(&'static str, u64); 4] {
-        [
-            ("shard.single_owner", self.single_owner.judged),
-            ("shard.no_loss", self.no_loss.judged),
-            ("shard.config_order", self.config_order.judged),
-            ("kv.exactly_once", self.executions),
-        ]
+    pub fn judged(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        self.invariants.judged().chain([("kv.exactly_once", self.executions)])
     }
 }
 

@@ -9,7 +9,8 @@ use eraft_events::Event;
 use eraft_raft::{Effect, Entry, Input, Position, Raft};
 
 use super::facts::{Facts, NodeFacts};
-use super::{ORACLES, Violation};
+use super::invariant::{Component, Invariants};
+use super::{Invariant, Violation};
 use crate::diagnosis::Statement;
 use crate::statement;
 
@@ -119,35 +120,17 @@ impl Step<'_> {
     }
 }
 
-/// A property that holds after every step.
-pub trait Invariant: Send {
-    /// Checks one step.
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation>;
-
-    /// How often the invariant has compared something.
-    fn judged(&self) -> u64;
-
-    /// Forgets what `node` has promised, because its disk was replaced.
-    fn forget(&mut self, node: NodeId) {
-        let _ = node;
-    }
-
-    /// Notes that `node` was given evidence that `leader`, the leader of `term`, is down.
-    fn leader_suspected(&mut self, _node: NodeId, _leader: NodeId, _term: Term) {}
-}
-
-/// The invariants, in the order of the catalogue.
+/// The invariants of one Raft group.
 pub struct Suite {
     facts: Facts,
-    invariants: Vec<(&'static str, Box<dyn Invariant>)>,
+    invariants: Invariants,
     /// The IDs to which the suite is restricted, if it is.
     selected: Option<Vec<String>>,
 }
 
 impl Default for Suite {
     fn default() -> Self {
-        let invariants = ORACLES.iter().filter_map(|oracle| Some((oracle.id, oracle.invariant?())));
-        Self { facts: Facts::default(), invariants: invariants.collect(), selected: None }
+        Self { facts: Facts::default(), invariants: Invariants::of(Component::Raft), selected: None }
     }
 }
 
@@ -163,14 +146,14 @@ impl Suite {
     /// Adds `invariant` after the others, unless [`Suite::only`] has left it out.
     pub(crate) fn extended(mut self, oracle: &'static str, invariant: impl Invariant + 'static) -> Self {
         if self.selected.as_ref().is_none_or(|ids| ids.iter().any(|id| id == oracle)) {
-            self.invariants.push((oracle, Box::new(invariant)));
+            self.invariants.0.push((oracle, Box::new(invariant)));
         }
         self
     }
 
     /// Removes the invariants whose IDs `is_checked` rejects.
     pub(crate) fn restrict(&mut self, is_checked: impl Fn(&str) -> bool) {
-        self.invariants.retain(|(id, _)| is_checked(id));
+        self.invariants.0.retain(|(id, _)| is_checked(id));
     }
 
     /// Notes that the scenario has damaged the state of `node`, so that the node may give it up and begin again.
@@ -181,12 +164,15 @@ impl Suite {
     /// Notes that `node` comes back with an empty disk.
     pub fn disk_is_new(&mut self, node: NodeId) {
         self.facts.disk_is_new(node);
-        self.invariants.iter_mut().for_each(|(_, invariant)| invariant.forget(node));
+        self.invariants.0.iter_mut().for_each(|(_, invariant)| invariant.forget(node));
     }
 
     /// Notes a call of [`Raft::suspect_leader`] on `node`.
     pub fn leader_suspected(&mut self, node: NodeId, leader: NodeId, term: Term) {
-        self.invariants.iter_mut().for_each(|(_, invariant)| invariant.leader_suspected(node, leader, term));
+        self.invariants
+            .0
+            .iter_mut()
+            .for_each(|(_, invariant)| invariant.leader_suspected(node, leader, term));
     }
 
     /// Checks an event of a whole node; `at` is in simulated nanoseconds.
@@ -203,12 +189,12 @@ impl Suite {
         self.facts.update(node, &kind);
         let me = &self.facts.nodes[&node];
         let step = Step { node, incarnation: me.incarnation, at, is_timed, kind, me, facts: &self.facts };
-        self.invariants.iter_mut().try_for_each(|(_, invariant)| invariant.step(&step))
+        self.invariants.0.iter_mut().try_for_each(|(_, invariant)| invariant.step(&step))
     }
 
     /// How often each invariant compared something.
     pub fn judged(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
-        self.invariants.iter().map(|(id, invariant)| (*id, invariant.judged()))
+        self.invariants.judged()
     }
 
     /// The facts about the nodes.
