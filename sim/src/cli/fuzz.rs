@@ -24,8 +24,8 @@ use super::summary::{self, Statistics};
 use super::{Failure, check_mutant};
 use crate::artifact::{file_word, scenario_words, shell_word};
 use crate::fuzz::{
-    Build, Campaign, Findings, Head, Line, ResultsError, Run, Source, Summary, Writer, fuzz, is_written,
-    layers, results,
+    Build, Campaign, Head, Line, ResultsError, Run, Source, Summary, Writer, fuzz, is_written, layers,
+    results, summarise,
 };
 use crate::runner::{self, Simulate};
 
@@ -306,14 +306,13 @@ pub(super) fn execute(
     let mut coverage = Coverage::default();
     campaign.done.iter().for_each(|run| coverage.add(&run.coverage));
     let mut statistics = Statistics::of(&head, &campaign.done).with_options(Some(arguments.options()));
-    let mut findings = Findings::default();
-    for Run { line, .. } in &campaign.done {
-        // After a restart by the watchdog, the same output already has them.
-        if findings.add(line) && output != Output::Json && !watchdog::has_restarted() {
-            report(out, output, line, true)?;
+    // After a restart by the watchdog, the same output already has them.
+    if output != Output::Json && !watchdog::has_restarted() {
+        for finding in summarise(&head, &campaign.done).findings.findings {
+            report(out, output, &finding.first, true)?;
         }
     }
-    let each = |run: &Run| {
+    let each = |run: &Run, is_new| {
         statistics.add(run);
         let line = &run.line;
         counted = (counted.0 + 1, counted.1 + u64::from(line.is_finding()));
@@ -321,7 +320,6 @@ pub(super) fn execute(
         bar.set_message(format!("{} runs, {} not passed, {}", counted.0, counted.1, coverage.counts()));
         bar.inc(1);
         if trouble.is_none() {
-            let is_new = findings.add(line);
             trouble =
                 watchdog::uninterrupted(|| bar.suspend(|| tell(&mut writer, out, output, run, is_new))).err();
             // Results that cannot be recorded are lost, so the campaign begins no more runs.
@@ -438,8 +436,8 @@ mod tests {
         let read_only = tempfile::NamedTempFile::new().unwrap();
         let mut writer = Writer::on(std::fs::File::open(read_only.path()).unwrap());
         let (mut out, mut failures) = (Vec::new(), Vec::new());
-        fuzz(crate::fuzz::tests::fake, &campaign, |run| {
-            failures.extend(tell(&mut writer, &mut out, Output::Plain, run, run.line.is_finding()).err());
+        fuzz(crate::fuzz::tests::fake, &campaign, |run, is_new| {
+            failures.extend(tell(&mut writer, &mut out, Output::Plain, run, is_new).err());
         })
         .unwrap();
         assert!(failures.len() == 14 && failures[0].message.starts_with("results.jsonl: "), "{failures:?}");

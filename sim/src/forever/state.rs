@@ -71,18 +71,19 @@ impl State {
     /// The file in `out` that has the state of a campaign with `head`, which may be that of an earlier release.
     pub(crate) fn existing_path(out: &Path, head: &Head) -> Option<PathBuf> {
         let own = Some(out.join(results::file_name(head.shard))).filter(|path| results::is_continuous(path));
-        own.or_else(|| {
-            stored::FOREVER_FILES.into_iter().map(|name| out.join(name)).find(|path| path.exists())
-        })
+        own.or_else(|| stored::path_in(out))
     }
 
     /// Reads the state of the campaign with `head` and `sources` from `out`, if it has one. The totals of another build are
     /// discarded; its findings and kept seeds remain.
     pub fn read(out: &Path, head: &Head, sources: &[Source]) -> Result<Option<Self>, ResultsError> {
-        let Some(path) = Self::existing_path(out, head) else { return Ok(None) };
-        let (stored, build, mut state): (Head, Build, Self) = match results::is_continuous(&path) {
-            true => results::read_totals(&path)?,
-            false => stored::continuous_campaign(&path, head, sources)?,
+        let own = out.join(results::file_name(head.shard));
+        let ((stored, build, mut state), path): ((Head, Build, Self), _) = match results::read_totals(&own)? {
+            Some(totals) => (totals, own),
+            None => {
+                let Some(path) = stored::path_in(out) else { return Ok(None) };
+                (stored::continuous_campaign(&path, head, sources)?, path)
+            }
         };
         if let Some(why) = head.difference(&stored) {
             let file = path.display();

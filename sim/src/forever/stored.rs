@@ -1,6 +1,6 @@
 //! Reads the state files of earlier releases.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use eraft_sim_pure::scope::Scope;
 use eraft_testbed_core::results::Reader;
@@ -13,9 +13,14 @@ use crate::stored::SKIP_COMMENT;
 
 /// The state files of `fuzz --forever` until 0.1.8, the later one first. The earlier one has a single line. The later one has a
 /// further line for each kept seed and each finding, and an end marker.
-pub(super) const FOREVER_FILES: [&str; 2] = ["forever.jsonl", "forever.json"];
+const FOREVER_FILES: [&str; 2] = ["forever.jsonl", "forever.json"];
 /// Until 0.1.8, `--no-premises` flipped these bits of a scenario's hash in the header of a campaign.
 const NO_PREMISES_BITS: u64 = 0x5AFE;
+
+/// The latest of [`FOREVER_FILES`] in `out`.
+pub(super) fn path_in(out: &Path) -> Option<PathBuf> {
+    FOREVER_FILES.into_iter().map(|name| out.join(name)).find(|path| path.exists())
+}
 
 /// Reads one of [`FOREVER_FILES`] for the campaign with `head` and `sources`. Its build is unknown, so it has no totals but its findings.
 pub(super) fn continuous_campaign<State: DeserializeOwned>(

@@ -238,8 +238,12 @@ impl Counts {
 /// failure that ends a campaign is dropped instead, so the files do not depend on the number of jobs.
 type Finished = Box<dyn FnOnce(&Findings, &Path) -> Run + Send>;
 
-/// Runs a campaign and calls `each` with every result, in seed order.
-pub fn fuzz(simulate: Simulate, campaign: &Campaign, each: impl FnMut(&Run)) -> Result<Summary, RunError> {
+/// Runs a campaign and calls `each` with every result, in seed order, and with whether it is the first of a finding.
+pub fn fuzz(
+    simulate: Simulate,
+    campaign: &Campaign,
+    each: impl FnMut(&Run, bool),
+) -> Result<Summary, RunError> {
     let work = |position| {
         let (source, seed) = campaign.at(position)?;
         Some(run_scenario(simulate, campaign, &campaign.sources[source], seed))
@@ -271,16 +275,15 @@ fn drive(
     campaign: &Campaign,
     head: &Head,
     work: impl Fn(u64) -> Option<Result<Finished, RunError>> + Sync,
-    mut each: impl FnMut(&Run),
+    mut each: impl FnMut(&Run, bool),
 ) -> Result<Summary, RunError> {
     let begun = Instant::now();
     let mut tally = Tally::default();
-    campaign.done.iter().for_each(|run| tally.count(run));
+    campaign.done.iter().for_each(|run| _ = tally.count(run));
     let is_stopped = || campaign.is_over(begun);
     campaign::run(campaign.jobs, campaign.done.len() as u64, is_stopped, work, |finished| {
         let run = finished(tally.findings(), &campaign.out);
-        tally.count(&run);
-        each(&run);
+        each(&run, tally.count(&run));
         let is_over = run.line.is_finding() && !campaign.keep_going;
         if is_over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
@@ -344,7 +347,7 @@ impl Campaign {
 /// Computes a campaign's summary from its results.
 pub fn summarise(head: &Head, runs: &[Run]) -> Summary {
     let mut tally = Tally::default();
-    runs.iter().for_each(|run| tally.count(run));
+    runs.iter().for_each(|run| _ = tally.count(run));
     let wall_seconds = runs.iter().map(|run| run.line.wall_seconds).sum();
     tally.summary_of(head, Duration::from_secs_f64(wall_seconds))
 }
@@ -380,14 +383,15 @@ impl Tally {
         &mut self.summary.findings
     }
 
-    pub(crate) fn count(&mut self, run: &Run) {
+    /// Returns whether the run is the first of a finding.
+    pub(crate) fn count(&mut self, run: &Run) -> bool {
         let add = |counts: &mut BTreeMap<String, u64>, id: &str, number: u64| {
             *counts.entry(id.to_owned()).or_default() += number;
         };
         let summary = &mut self.summary;
         let line = &run.line;
         summary.runs += 1;
-        summary.findings.add(line);
+        let is_new = summary.findings.add(line);
         *summary.verdicts.entry(line.verdict.word()).or_default() += 1;
         summary.sim_seconds += line.sim_seconds;
         summary.operations += line.operations;
@@ -430,6 +434,7 @@ impl Tally {
         for (oracle, judged) in &run.judged {
             add(&mut counts.judged, oracle, *judged);
         }
+        is_new
     }
 
     fn summary_of(mut self, head: &Head, elapsed: Duration) -> Summary {

@@ -234,10 +234,14 @@ pub(crate) fn is_continuous(path: &Path) -> bool {
     Reader::open::<FirstLine>(path).is_ok_and(|(first, _)| first.is_continuous)
 }
 
-/// Reads the results of a continuous campaign.
-pub(crate) fn read_totals<T: DeserializeOwned>(path: &Path) -> Result<(Head, Build, T), ResultsError> {
-    let (FirstLine { head, build, .. }, mut reader) = Reader::open(path)?;
-    Ok((head, build, reader.read()?.ok_or_else(|| truncated(path))?))
+/// Reads the results of a continuous campaign. Returns `None` if `path` has none.
+pub(crate) fn read_totals<T: DeserializeOwned>(
+    path: &Path,
+) -> Result<Option<(Head, Build, T)>, ResultsError> {
+    let Ok((FirstLine { head, build, is_continuous: true, .. }, mut reader)) = Reader::open(path) else {
+        return Ok(None);
+    };
+    Ok(Some((head, build, reader.read()?.ok_or_else(|| truncated(path))?)))
 }
 
 pub(crate) fn truncated(path: &Path) -> ResultsError {

@@ -59,7 +59,7 @@ pub(crate) fn campaign(end: u64, jobs: usize, out: &std::path::Path) -> Campaign
 
 fn seeds_of(campaign: &Campaign) -> (Vec<u64>, Summary) {
     let mut seeds = Vec::new();
-    let summary = fuzz(fake, campaign, |run| seeds.push(run.line.seed)).unwrap();
+    let summary = fuzz(fake, campaign, |run, _| seeds.push(run.line.seed)).unwrap();
     (seeds, summary)
 }
 
@@ -94,9 +94,9 @@ fn campaign_groups_its_failures_and_limits_their_artifacts_across_a_resume() {
     let out = tempfile::tempdir().unwrap();
     let mut done = Vec::new();
     let first = Campaign { keep_going: true, ..campaign(2, 2, out.path()) };
-    fuzz(with_rare_bug, &first, |run| done.push(run.clone())).unwrap();
+    fuzz(with_rare_bug, &first, |run, _| done.push(run.clone())).unwrap();
     let rest = Campaign { end_seed: Some(20), done, ..first };
-    let summary = fuzz(with_rare_bug, &rest, |run| assert!(run.line.again.is_some())).unwrap();
+    let summary = fuzz(with_rare_bug, &rest, |run, _| assert!(run.line.again.is_some())).unwrap();
     assert_eq!(
         Vec::from_iter(summary.findings.findings.iter().map(Finding::summary)),
         [
@@ -128,12 +128,12 @@ fn a_seed_with_two_digests_is_a_failure() {
     }
     let out = tempfile::tempdir().unwrap();
     let campaign = Campaign { check_determinism_percent: 100, ..campaign(1, 1, out.path()) };
-    let summary = fuzz(unstable, &campaign, |_| ()).unwrap();
+    let summary = fuzz(unstable, &campaign, |_, _| ()).unwrap();
     assert_eq!(
         (summary.determinism_checked, summary.nondeterministic, summary.verdicts["fail"]),
         (1, vec![0], 1)
     );
-    let stable = fuzz(fake, &campaign, |_| ()).unwrap();
+    let stable = fuzz(fake, &campaign, |_, _| ()).unwrap();
     assert_eq!((stable.determinism_checked, stable.nondeterministic.len()), (1, 0));
 }
 
@@ -149,7 +149,7 @@ fn a_long_campaign_that_never_delivers_a_fault_is_vacuous() {
     let out = tempfile::tempdir().unwrap();
     let vacuous = |end, mutant: Option<&str>| {
         let campaign = Campaign { mutant: mutant.map(str::to_owned), ..campaign(end, 2, out.path()) };
-        fuzz(toothless, &campaign, |_| ()).unwrap().vacuous
+        fuzz(toothless, &campaign, |_, _| ()).unwrap().vacuous
     };
     assert_eq!(vacuous(9, None), Vec::<String>::new());
     assert!(
@@ -169,7 +169,7 @@ fn an_internal_error_ends_a_campaign_and_is_no_finding() {
         if request.seed == 5 { panic!("the simulator itself is wrong") } else { fake(request, options) }
     }
     let out = tempfile::tempdir().unwrap();
-    let error = fuzz(broken, &campaign(10, 2, out.path()), |_| ()).unwrap_err();
+    let error = fuzz(broken, &campaign(10, 2, out.path()), |_, _| ()).unwrap_err();
     assert!(error.to_string().contains("the simulator itself is wrong at sim/src/fuzz/tests.rs"), "{error}");
     assert_eq!(std::fs::read_dir(out.path()).unwrap().count(), 0);
 }
@@ -179,7 +179,7 @@ fn a_campaign_goes_on_where_it_was_ended_and_its_shards_make_a_whole() {
     let out = tempfile::tempdir().unwrap();
     let whole = Campaign { keep_going: true, check_determinism_percent: 30, ..campaign(60, 2, out.path()) };
     let mut runs = Vec::new();
-    let at_once = fuzz(fake, &whole, |run| runs.push(run.clone())).unwrap();
+    let at_once = fuzz(fake, &whole, |run, _| runs.push(run.clone())).unwrap();
 
     // Stop the campaign midway, save it, read it back and resume. Use one thread, since a second could finish
     // the campaign in the meantime.
@@ -187,7 +187,7 @@ fn a_campaign_goes_on_where_it_was_ended_and_its_shards_make_a_whole() {
     let head = Head::of(&first);
     let mut writer = Writer::create(out.path(), &head, &[]).unwrap();
     let mut count = 0;
-    let ended = fuzz(fake, &first, |run| {
+    let ended = fuzz(fake, &first, |run, _| {
         count += 1;
         if count <= 25 {
             writer.line(run).unwrap();
@@ -200,7 +200,7 @@ fn a_campaign_goes_on_where_it_was_ended_and_its_shards_make_a_whole() {
     let (read_head, done, is_over) = results::read(&out.path().join("results.jsonl")).unwrap();
     assert_eq!((read_head, done.len(), is_over), (head, 25, false));
     let mut all = done.clone();
-    let second = fuzz(fake, &Campaign { done, ..whole.clone() }, |run| all.push(run.clone())).unwrap();
+    let second = fuzz(fake, &Campaign { done, ..whole.clone() }, |run, _| all.push(run.clone())).unwrap();
     let strip = |summary: &Summary| Summary { wall_seconds: 0.0, ..summary.clone() };
     assert_eq!(strip(&second), strip(&at_once));
     assert_eq!(all, runs);
@@ -209,13 +209,13 @@ fn a_campaign_goes_on_where_it_was_ended_and_its_shards_make_a_whole() {
     for part in [0, 2] {
         let shard = Campaign { shard: (part, 3), ..whole.clone() };
         let mut writer = Writer::create(shards.path(), &Head::of(&shard), &[]).unwrap();
-        fuzz(fake, &shard, |run| writer.line(run).unwrap()).unwrap();
+        fuzz(fake, &shard, |run, _| writer.line(run).unwrap()).unwrap();
     }
     let (_, _, lacking) = merge(&[shards.path().to_owned()]).unwrap();
     assert_eq!(lacking, ["these shards are missing: 2"]);
     let shard = Campaign { shard: (1, 3), ..whole.clone() };
     let mut writer = Writer::create(shards.path(), &Head::of(&shard), &[]).unwrap();
-    fuzz(fake, &shard, |run| writer.line(run).unwrap()).unwrap();
+    fuzz(fake, &shard, |run, _| writer.line(run).unwrap()).unwrap();
     let (head, merged, lacking) = merge(&[shards.path().to_owned()]).unwrap();
     assert_eq!((lacking, merged.len()), (Vec::new(), 60));
     assert_eq!(strip(&summarise(&head, &merged)), strip(&at_once));
@@ -258,7 +258,7 @@ fn results_of_an_interrupted_campaign_are_kept_and_those_of_a_finished_one_are_n
     let write = |is_over: bool| {
         let kept = results::keep_interrupted(out.path(), campaign.shard).unwrap();
         let mut writer = Writer::create(out.path(), &Head::of(&campaign), &[]).unwrap();
-        fuzz(fake, &campaign, |run| writer.line(run).unwrap()).unwrap();
+        fuzz(fake, &campaign, |run, _| writer.line(run).unwrap()).unwrap();
         if is_over {
             writer.end().unwrap();
         }
@@ -285,7 +285,7 @@ fn a_merge_says_what_a_part_that_ended_suddenly_left_out() {
         let mut writer = Writer::create(out.path(), &Head::of(campaign), &[]).unwrap();
         let timed = Campaign { end_seed: Some(110), ..campaign.clone() };
         let mut left = runs;
-        fuzz(fake, &timed, |run| {
+        fuzz(fake, &timed, |run, _| {
             if left > 0 {
                 writer.line(run).unwrap();
                 left -= 1;
@@ -330,7 +330,7 @@ fn shards_that_were_moved_name_their_artifacts_where_they_are() {
     let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let campaign = campaign(14, 1, here.path());
     let mut writer = Writer::create(here.path(), &Head::of(&campaign), &[]).unwrap();
-    fuzz(fake, &campaign, |run| writer.line(run).unwrap()).unwrap();
+    fuzz(fake, &campaign, |run, _| writer.line(run).unwrap()).unwrap();
     for entry in std::fs::read_dir(here.path()).unwrap() {
         let path = entry.unwrap().path();
         std::fs::rename(&path, there.path().join(path.file_name().unwrap())).unwrap();
@@ -356,7 +356,7 @@ fn of_two_campaigns_in_one_folder_none_loses_its_results() {
     let moved = results::keep_interrupted(out.path(), campaign.shard).unwrap().expect("it is running");
     let mut second = Writer::create(out.path(), &head, &[]).unwrap();
     first.end().unwrap();
-    fuzz(fake, &campaign, |run| second.line(run).unwrap()).unwrap();
+    fuzz(fake, &campaign, |run, _| second.line(run).unwrap()).unwrap();
     second.end().unwrap();
     let runs = |path: &Path| results::read(path).map(|(_, runs, is_over)| (runs.len(), is_over)).unwrap();
     assert_eq!((runs(&moved), runs(&results)), ((0, true), (3, true)));

@@ -289,20 +289,12 @@ fn named(groups: impl ExactSizeIterator<Item = u64>) -> String {
     groups.map(|group| format!("g{group}")).collect::<Vec<_>>().join(", ")
 }
 
-/// The members of the group from an entry on.
+/// The members of a group.
 pub fn members(voters: &[u64], outgoing: &[u64], learners: &[u64]) -> String {
-    let names = |ids: &[u64]| {
-        let names: Vec<String> = ids.iter().map(|id| places::name(NodeId(*id))).collect();
-        names.join(", ")
-    };
-    let mut text = format!("voters {}", names(voters));
-    if !learners.is_empty() {
-        text += &format!("; learners {}", names(learners));
-    }
-    if !outgoing.is_empty() {
-        text += &format!("; outgoing voters {}", names(outgoing));
-    }
-    text
+    let sets = [("voters", voters), ("learners", learners), ("outgoing voters", outgoing)];
+    let sets = sets.into_iter().filter(|(role, ids)| *role == "voters" || !ids.is_empty());
+    let names = |ids: &[u64]| Vec::from_iter(ids.iter().map(|id| places::name(NodeId(*id)))).join(", ");
+    Vec::from_iter(sets.map(|(role, ids)| format!("{role} {}", names(ids)))).join("; ")
 }
 
 /// Describes a change of a group's addresses.

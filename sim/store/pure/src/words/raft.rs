@@ -238,14 +238,8 @@ pub(crate) fn position(position: Position) -> String {
 }
 
 pub(crate) fn members(members: &Membership) -> String {
-    let sets = [
-        ("voters", &members.voters),
-        ("outgoing voters", &members.outgoing),
-        ("learners", &members.learners),
-    ];
-    let list = |nodes: &BTreeSet<NodeId>| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
-    let sets = sets.into_iter().filter(|(name, nodes)| *name == "voters" || !nodes.is_empty());
-    sets.map(|(name, nodes)| format!("{name} [{}]", list(nodes))).collect::<Vec<_>>().join(", ")
+    let ids = |nodes: &BTreeSet<NodeId>| Vec::from_iter(nodes.iter().map(|node| node.0));
+    super::command::members(&ids(&members.voters), &ids(&members.outgoing), &ids(&members.learners))
 }
 
 /// The state of a core, as named facts.
