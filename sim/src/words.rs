@@ -334,7 +334,7 @@ mod tests {
             ..plan.faults[0].clone()
         };
         assert!(of_fault(&one_way, None).contains("25% of the messages to a node are lost"));
-        let cut = Action::NetPartition { shape: Shape::Symmetric, clients: false };
+        let cut = Action::NetPartition { shape: Shape::Symmetric, clients: false, backlog_ms: 0 };
         let cut = FaultEvent { action: cut, target: Target::Client, ..one_way.clone() };
         assert!(of_fault(&cut, None).contains("a client is partitioned from the nodes"));
         let full = FaultEvent { action: Action::DiskFull { stores: Stores::State }, ..one_way };

@@ -45,13 +45,13 @@ pub(super) fn of(action: &Action) -> Injection {
                 link.bytes_per_second = Some(link.bytes_per_second.unwrap_or(u64::MAX).min(bytes_per_second));
             },
         ),
-        Action::NetPartition { shape, clients } => {
+        Action::NetPartition { shape, clients, backlog_ms } => {
             Injection::counted_by(Counter::Net(|net| net.cut + net.connects_cut + net.held))
                 .start(move |run, fired| {
                     let cuts = run.cuts(shape, clients, &fired.hit, &mut fired.draw);
                     for (number, cut) in cuts.into_iter().enumerate() {
                         let name = format!("{} {number}", fired.fault.id);
-                        run.world.net.partition(&name, cut);
+                        run.world.net.partition_with_backlog(&name, cut, Duration::from_millis(backlog_ms));
                         fired.cuts.push(name);
                     }
                 })
@@ -99,6 +99,22 @@ pub(super) fn of(action: &Action) -> Injection {
         Action::NetStale { rate } => Injection::counted_by(Counter::Net(|net| net.delayed))
             .start(move |run, fired| run.world.hold_until_stale(&fired.fault.id, &fired.hit, rate))
             .undo(|run, fired| run.world.net.stop_holding(&fired.fault.id)),
+        Action::NetCalls { call, failure } => Injection::counted_by(Counter::Net(|net| net.failed_calls))
+            .start(move |run, fired| {
+                let kind = run.world.net.fail_calls(
+                    &fired.fault.id,
+                    fired.hit.clone(),
+                    (call, failure),
+                    &mut fired.draw,
+                );
+                if let (Some(kind), Some(node)) = (kind, fired.nodes().next()) {
+                    run.world.watcher.remark(
+                        &places::name(node),
+                        format!("is a target of the fault on {}", kind.describe()),
+                    );
+                }
+            })
+            .undo(|run, fired| run.world.net.stop_failing_calls(&fired.fault.id)),
         // `Simulation::fault` hands these to the network, which waits for the message.
         Action::NetLoseOne { .. } | Action::NetDuplicateOne { .. } | Action::NetReorderOne { .. } => {
             Injection::new()

@@ -26,10 +26,11 @@ pub(crate) fn of(action: &Action) -> Injection {
         Action::NetLoseOne { .. }
         | Action::NetDuplicateOne { .. }
         | Action::NetReorderOne { .. }
+        | Action::NetCalls { .. }
         | Action::NetStale { .. } => {
             Injection::Unsupported("the proxy sees a TCP stream, not individual messages")
         }
-        Action::NetPartition { shape, clients } => Injection::Partition { shape, clients },
+        Action::NetPartition { shape, clients, .. } => Injection::Partition { shape, clients },
         Action::NetReset => Injection::ResetConnections,
         Action::NetForgotten => Injection::BlackholeConnections,
         Action::NetCutLink | Action::NetBadLink { .. } => {

@@ -211,7 +211,7 @@ impl Backend for Simulated {
     }
 
     fn partition(&self, name: &str, side: &[NodeId]) {
-        let action = Action::NetPartition { shape: Shape::Symmetric, clients: false };
+        let action = Action::NetPartition { shape: Shape::Symmetric, clients: false, backlog_ms: 0 };
         self.fault(name, action, Target::Nodes(side.iter().map(|node| node.0).collect()));
     }
 

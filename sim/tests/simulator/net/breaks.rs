@@ -204,8 +204,7 @@ fn a_process_death_is_told_and_a_power_loss_is_not() {
         assert_eq!(arrived, [1], "what was sent before the end is lost");
         assert!((millis(10)..millis(12)).contains(&receiver) && (millis(10)..millis(12)).contains(&sender));
         net.revive(B);
-        let (arrived, receiver, sender) = ends_after(&net, |net| net.power_loss(B)).await;
-        assert_eq!(arrived, [1], "what was sent before the end is lost");
+        let (_, receiver, sender) = ends_after(&net, |net| net.power_loss(B)).await;
         assert!((millis(4_000)..millis(4_010)).contains(&receiver), "told after {receiver:?}");
         assert!((millis(4_000)..millis(4_010)).contains(&sender), "told after {sender:?}");
     });

@@ -2,6 +2,8 @@
 #![cfg(madsim)]
 
 mod breaks;
+mod calls;
 mod grpc;
+mod linux;
 mod messages;
 mod support;

@@ -130,6 +130,11 @@ impl Decisions {
     }
 }
 
+/// Decodes a request. Nodes call each other too, so a route does not say whether its frames are requests or replies.
+pub(super) fn decode_request(frame: &Bytes) -> Option<kv::Request> {
+    decode::<kv::Request>(frame).filter(|request| request.deadline_ms != 0)
+}
+
 /// Decodes a frame of a session's stream, or the bare message of a unary call.
 pub(super) fn decode<M: prost::Message + Default>(frame: &Bytes) -> Option<M> {
     let joined = Joiner::default().join(frame.clone()).ok().flatten();

@@ -106,7 +106,9 @@ pub struct NetCounters {
     pub resets: u64,
     /// Open streams silently dropped by a firewall (net.forgotten).
     pub forgotten: u64,
-    /// Snapshot streams held up by a partition.
+    /// Calls whose request or reply was made to fail (net.calls).
+    pub failed_calls: u64,
+    /// Streams held up by a partition.
     pub held: u64,
     /// Connection attempts blocked by a partition.
     pub connects_cut: u64,

@@ -15,7 +15,7 @@ use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_plan::scene::label;
 
 use super::SimNet;
-use super::decisions::decode;
+use super::decisions::{decode, decode_request};
 use super::event::Outcome;
 use super::state::State;
 use super::wire::Flying;
@@ -73,7 +73,7 @@ impl Holds {
             let is_vote = !is_first && label::frame(Place::Alone, route.channel, false, frame).0 == "vote";
             return node(route.from).filter(|_| is_vote).map(Topic::Vote);
         }
-        if let Some(request) = decode::<kv::Request>(frame).filter(|request| request.deadline_ms != 0) {
+        if let Some(request) = decode_request(frame) {
             return match request.operation? {
                 request::Operation::Report(_) | request::Operation::Advertise(_) => Some(Topic::Report),
                 request::Operation::Pull(pull) => Some(Topic::Handover(node(route.to)?, ShardId(pull.shard))),

@@ -11,13 +11,14 @@
 //!   message is a unary call, which may be lost silently. Client messages are never duplicated, because real
 //!   connections do not duplicate requests and a service would answer each copy.
 //! - [`Channel::Snapshot`] streams are reliable and ordered. A partition holds their messages back, and
-//!   breaks the stream if it lasts too long.
+//!   breaks the stream if it lasts too long. A partition with a backlog does that to all streams, as TCP does.
 //! - After a process crash, the operating system notifies the peers shortly afterwards, unless they are
-//!   partitioned from it. A power failure is silent until each peer times out after a random interval.
-//!   Messages sent before a crash still arrive.
+//!   partitioned from it. A power failure is silent until each peer times out after a random interval, or sends
+//!   a packet to the rebooted host. A crashed process's messages still arrive, but a power failure loses the unsent ones.
 //! - A connection attempt to a crashed process is refused after one round trip. An attempt across a partition,
 //!   or to a machine without power, gets no answer.
 //! - `holds.rs` keeps selected control messages back, so that they arrive late and out of order.
+//! - `calls.rs` fails all calls of one kind.
 //! - A paused party neither sends nor receives, and messages to it are queued.
 //!
 //! Report a crash to the network *before* calling madsim's `kill`. That ends the responses of calls immediately, so a
@@ -35,6 +36,7 @@
 //! [`Channel::Client`]: eraft_env::link::Channel::Client
 //! [`Channel::Snapshot`]: eraft_env::link::Channel::Snapshot
 
+mod calls;
 mod census;
 mod config;
 mod decisions;
@@ -50,6 +52,7 @@ use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use eraft_base::types::NodeId;
 use eraft_env::link::{Frames, Hook, Link, Party, Route};
@@ -72,7 +75,7 @@ use eraft_sim_plan::scene::Stage;
 
 use ends::{Inbound, Outbound};
 use event::name;
-use state::{Death, State};
+use state::{Cut, Death, State};
 use traffic::Reach;
 
 /// The network of one run. Clones share it.
@@ -115,7 +118,13 @@ impl SimNet {
 
     /// Starts a partition that can be healed by `name`, replacing any existing partition of that name.
     pub fn partition(&self, name: &str, partition: Partition) {
-        self.shared.lock().set_partition(name, Some(partition));
+        self.partition_with_backlog(name, partition, Duration::ZERO);
+    }
+
+    /// Like [`Self::partition`]. Unless `backoff_max` is zero, each stream keeps its messages, and delivers them at its next
+    /// retransmission, at most this long after the partition has healed.
+    pub fn partition_with_backlog(&self, name: &str, partition: Partition, backoff_max: Duration) {
+        self.shared.lock().set_partition(name, Some(Cut { partition, backoff_max }));
     }
 
     /// Heals the partition called `name`, leaving the others in place.
@@ -182,7 +191,7 @@ impl SimNet {
         self.shared.lock().die(party, Death::Power);
     }
 
-    /// Marks `party` as running again. Streams from before its crash stay broken.
+    /// Marks `party` as running again. Streams from before its crash stay broken, and it resets them when their packets arrive.
     pub fn revive(&self, party: Party) {
         self.shared.lock().revive(party);
     }

@@ -10,16 +10,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eraft_env::link::{Channel, Party, Route};
-use eraft_env::random::Draws;
+use eraft_env::random::{Draw, Draws};
 use eraft_sim_plan::partition::Partition;
 use madsim::time::TimeHandle;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::calls::Calls;
 use super::config::{LinkConfig, NetConfig};
 use super::decisions::Decisions;
 use super::event::{MessageEvent, NetCounters, Outcome, Sink, name};
 use super::holds::Holds;
-use super::wire::{Break, BreakKind, SpeedChange, Wire};
+use super::wire::{Break, BreakKind, SpeedChange, Wire, until_retransmission};
 use super::wires::{WireId, Wires};
 use crate::timing::Spread;
 
@@ -36,6 +37,12 @@ pub(super) enum Death {
     Process,
     /// The machine lost power: it answers nothing.
     Power,
+}
+
+/// A partition, which drops messages if `backoff_max` is zero, and otherwise keeps them.
+pub(super) struct Cut {
+    pub(super) partition: Partition,
+    pub(super) backoff_max: Duration,
 }
 
 /// Whether a party is dead or paused.
@@ -129,13 +136,14 @@ pub(super) struct State {
     pub(super) ledger: NetLedger,
     pub(super) decisions: Decisions,
     pub(super) holds: Holds,
+    pub(super) calls: Calls,
     pub(super) links: Vec<Link>,
     pub(super) wires: Wires,
     /// The time at which each throttled link finishes transmitting its backlog.
     pub(super) busy_until: BTreeMap<(Party, Party), Duration>,
     link_places: BTreeMap<Route, usize>,
     link_configs: BTreeMap<(Party, Party), LinkConfig>,
-    partitions: BTreeMap<String, Partition>,
+    partitions: BTreeMap<String, Cut>,
     /// The pairs of parties that refuse each other's connections, by the name of the fault.
     refusals: BTreeMap<String, [Party; 2]>,
     conditions: BTreeMap<Party, Condition>,
@@ -150,6 +158,7 @@ impl State {
             ledger: NetLedger::default(),
             decisions: Decisions::default(),
             holds: Holds::default(),
+            calls: Calls::default(),
             links: Vec::new(),
             wires: Wires::default(),
             busy_until: BTreeMap::new(),
@@ -190,10 +199,10 @@ impl State {
         }
         self.links[place].streams += 1;
         let mut wire = Wire::new(route, place, self.links[place].streams, now);
-        if self.is_cut(route.from, route.to) {
+        if let Some(backoff_max) = backoff_max(&self.partitions, route.from, route.to) {
             let link = &self.links[place];
             let silence = link.notice(&self.draws, wire.number, self.config.notice.silence);
-            cut_wire(&mut wire, &mut self.ledger, now, now + silence);
+            cut_wire(&mut wire, &mut self.ledger, backoff_max, now, now + silence);
         }
         self.wires.insert(wire)
     }
@@ -210,7 +219,7 @@ impl State {
     }
 
     pub(super) fn is_cut(&self, from: Party, to: Party) -> bool {
-        self.partitions.values().any(|partition| partition.cuts(from, to))
+        backoff_max(&self.partitions, from, to).is_some()
     }
 
     pub(super) fn is_refusing(&self, one: Party, other: Party) -> bool {
@@ -300,7 +309,7 @@ impl State {
     }
 
     /// Makes, replaces or (with `None`) heals the partition of that name.
-    pub(super) fn set_partition(&mut self, name: &str, partition: Option<Partition>) {
+    pub(super) fn set_partition(&mut self, name: &str, partition: Option<Cut>) {
         match partition {
             Some(partition) => self.partitions.insert(name.to_owned(), partition),
             None => self.partitions.remove(name),
@@ -316,16 +325,15 @@ impl State {
     fn partitions_changed(&mut self) {
         let now = self.time.elapsed();
         for wire in self.wires.values_mut() {
-            let cut =
-                self.partitions.values().any(|partition| partition.cuts(wire.route.from, wire.route.to));
-            if cut && !wire.cut {
-                let link = &self.links[wire.link];
-                let silence = link.notice(&self.draws, wire.number, self.config.notice.silence);
-                cut_wire(wire, &mut self.ledger, now, now + silence);
-            } else if !cut && wire.cut && !wire.is_broken() && !wire.sender.told && !wire.receiver.told {
-                wire.broken = None;
+            match backoff_max(&self.partitions, wire.route.from, wire.route.to) {
+                Some(backoff_max) if !wire.cut => {
+                    let silence =
+                        self.links[wire.link].notice(&self.draws, wire.number, self.config.notice.silence);
+                    cut_wire(wire, &mut self.ledger, backoff_max, now, now + silence);
+                }
+                None if wire.cut => heal_wire(wire, now),
+                _ => {}
             }
-            wire.cut = cut;
             // Both ends are woken, because the way back may have changed, too.
             wire.wake_both();
         }
@@ -372,14 +380,14 @@ impl State {
         }
     }
 
-    /// Crashes `party`. Messages that it has sent still arrive, but messages in flight to it are dropped.
+    /// Crashes `party`. Messages in flight to it are dropped, and at a power loss also the last ones that it has sent.
     pub(super) fn die(&mut self, party: Party, death: Death) {
         self.resume(party);
         self.conditions.entry(party).or_default().dead = Some(death);
         let now = self.time.elapsed();
         let (notice, kind) = match death {
             Death::Process => (self.config.notice.process_death, BreakKind::Told),
-            Death::Power => (self.config.notice.silence, BreakKind::Silent),
+            Death::Power => (self.config.notice.silence, BreakKind::UnlessRebooted),
         };
         for wire in self.wires.values_mut() {
             let Route { from, to, .. } = wire.route;
@@ -387,7 +395,12 @@ impl State {
                 continue;
             }
             if to == party {
+                wire.unacknowledged_since =
+                    wire.flying.back().filter(|last| last.due > now).map(|last| last.sent_at);
                 drop_all(wire, &mut self.ledger, now);
+            } else if death == Death::Power {
+                let mut draw = self.draws.draw("unsent", self.links[wire.link].number, wire.number);
+                drop_unsent(wire, &mut self.ledger, now, &mut draw);
             }
             if wire.ended.is_none() && !wire.is_broken() {
                 let link = &self.links[wire.link];
@@ -402,6 +415,26 @@ impl State {
 
     pub(super) fn revive(&mut self, party: Party) {
         self.conditions.entry(party).or_default().dead = None;
+        let now = self.time.elapsed();
+        let retransmission = |wire: &Wire| {
+            let since = wire.unacknowledged_since.filter(|_| wire.route.to == party && is_orphaned(wire))?;
+            Some((wire.route, now + until_retransmission(since, now)))
+        };
+        for (route, at) in Vec::from_iter(self.wires.values().filter_map(retransmission)) {
+            self.reset_orphans(route, at);
+        }
+    }
+
+    /// A packet on `route` is sent at `at` to a host that has forgotten the connection in a power loss, and answers with a reset.
+    pub(super) fn reset_orphans(&mut self, route: Route, at: Duration) {
+        let is_affected = |wire: &&mut Wire| wire.route.channel == route.channel && is_orphaned(wire);
+        for wire in between(&mut self.wires, route.from, route.to).filter(is_affected) {
+            let at = at + 2 * self.links[wire.link].config.latency.min;
+            let reason = format!("{} -> {}: connection reset", name(wire.route.from), name(wire.route.to));
+            wire.broken.take_if(|broken| at < broken.at);
+            wire.broken.get_or_insert(Break { at, reason, kind: BreakKind::Told });
+            wire.wake_both();
+        }
     }
 }
 
@@ -411,13 +444,54 @@ fn between(wires: &mut Wires, one: Party, other: Party) -> impl Iterator<Item = 
     wires.values_mut().filter(move |wire| ends.contains(&(wire.route.from, wire.route.to)))
 }
 
-/// Cuts the way of `wire`: messages in flight are lost, or wait if the stream is a sequence.
-pub(super) fn cut_wire(wire: &mut Wire, ledger: &mut NetLedger, now: Duration, silence_ends: Duration) {
+/// Whether one end of `wire` has lost power, and the other has not noticed yet.
+pub(super) fn is_orphaned(wire: &Wire) -> bool {
+    wire.broken.as_ref().is_some_and(|broken| broken.kind == BreakKind::UnlessRebooted)
+}
+
+/// The shortest [`Cut::backoff_max`] of the `partitions` between two parties, if there are any.
+fn backoff_max(partitions: &BTreeMap<String, Cut>, from: Party, to: Party) -> Option<Duration> {
+    partitions.values().filter(|cut| cut.partition.cuts(from, to)).map(|cut| cut.backoff_max).min()
+}
+
+/// Ends the cut of `wire`. A backlog follows with the next retransmission.
+fn heal_wire(wire: &mut Wire, now: Duration) {
+    wire.cut = false;
+    if !wire.is_broken() && !wire.sender.told && !wire.receiver.told {
+        wire.broken = None;
+    }
+    if let (Some(backoff_max), Some(oldest)) = (wire.held.take(), wire.flying.front()) {
+        wire.postpone(now + until_retransmission(oldest.sent_at, now).min(backoff_max));
+    }
+}
+
+/// Drops the messages of `wire` that were still in its sender's buffers: those behind a cut or a slow link, and a random number of
+/// the latest others. The end of the stream is lost with them.
+fn drop_unsent(wire: &mut Wire, ledger: &mut NetLedger, now: Duration, draw: &mut Draw) {
+    let arrived = wire.flying.partition_point(|message| message.due <= now && wire.held.is_none());
+    let departed =
+        wire.flying.range(arrived..).take_while(|it| it.departs <= now && wire.held.is_none()).count();
+    for message in wire.flying.split_off(arrived + draw.below(departed as u64 + 1) as usize) {
+        wire.bytes -= message.bytes.len();
+        wire.ended = None;
+        ledger.record(now, wire.route, message.name(), &message.bytes, Outcome::Broken);
+    }
+}
+
+/// Cuts the way of `wire`: messages in flight are lost, unless the stream is a snapshot or the cut has a backlog.
+fn cut_wire(
+    wire: &mut Wire,
+    ledger: &mut NetLedger,
+    backoff_max: Duration,
+    now: Duration,
+    silence_ends: Duration,
+) {
     wire.cut = true;
-    let sequence = wire.route.channel == Channel::Snapshot;
-    let mut kind = sequence.then_some(BreakKind::UnlessHealed);
-    ledger.counters.held += u64::from(sequence);
-    if !sequence {
+    let is_held = wire.route.channel == Channel::Snapshot || !backoff_max.is_zero();
+    wire.held = is_held.then_some(backoff_max);
+    let mut kind = is_held.then_some(BreakKind::UnlessHealed);
+    ledger.counters.held += u64::from(is_held);
+    if !is_held {
         for message in wire.drop_after(now) {
             if message.first && !message.copy {
                 kind = Some(BreakKind::Silent);

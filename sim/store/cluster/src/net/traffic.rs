@@ -1,7 +1,7 @@
 //! The path of a message from its sender, through the link, to its receiver.
 //!
-//! Latency is applied after the send, so, as on a real network, a message arrives even if its sender crashes
-//! right after sending it. Each message's random choices are keyed by its link and its sequence number on
+//! Latency is applied after the send, so, as on a real network, a message arrives even if its sender's process
+//! crashes right after sending it. Each message's random choices are keyed by its link and its sequence number on
 //! that link. The same values are always sampled in the same order, so no setting changes the choices for
 //! another message.
 
@@ -11,11 +11,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use eraft_env::link::{Channel, Party, Route};
 use eraft_env::random::Draw;
-use eraft_sim_plan::scenario::fault::Effect;
+use eraft_sim_plan::scenario::fault::{CallFailure, Effect};
 
 use super::config::LinkConfig;
 use super::event::{Outcome, name};
-use super::state::{Death, State, drop_all};
+use super::state::{Death, State, drop_all, is_orphaned};
 use super::wire::{Break, BreakKind, Flying, Wire};
 use super::wires::WireId;
 
@@ -148,12 +148,27 @@ impl State {
         let sequence = route.channel == Channel::Snapshot;
         if unreachable || wire.is_broken() || wire.receiver.gone {
             self.ledger.record(now, route, (now, ordinal), &frame, Outcome::Broken);
+            if is_orphaned(wire) {
+                wire.unacknowledged_since.get_or_insert(now);
+                if !unreachable && !wire.cut {
+                    self.reset_orphans(route, now);
+                }
+            }
             return;
         }
-        if wire.cut && !sequence {
+        if wire.cut && wire.held.is_none() {
             self.ledger.record(now, route, (now, ordinal), &frame, Outcome::Cut);
             if first {
                 self.break_handshake(id, now);
+            }
+            return;
+        }
+        if let Some(failure) = self.calls.failure_of(route, &frame) {
+            self.ledger.counters.failed_calls += 1;
+            self.ledger.record(now, route, (now, ordinal), &frame, Outcome::Lost);
+            if failure == CallFailure::Reset {
+                drop_all(wire, &mut self.ledger, now);
+                wire.break_at(now + link.config.latency.min, "connection reset");
             }
             return;
         }
@@ -241,7 +256,7 @@ impl State {
             wire.receiver.wait(waker);
             return Taken::Wait;
         }
-        let held = wire.cut && route.channel == Channel::Snapshot;
+        let held = wire.held.is_some();
         if !held && let Some(message) = wire.land(now) {
             let overtaken = !message.copy && message.ordinal < wire.arrived;
             self.ledger.counters.reordered += u64::from(overtaken);
@@ -293,7 +308,7 @@ impl State {
     pub(super) fn finish(&mut self, id: WireId, failed: Option<String>) {
         let now = self.time.elapsed();
         let Some(wire) = self.wires.get_mut(id) else { return };
-        if wire.ended.is_some() || wire.broken.is_some() {
+        if wire.ended.is_some() || wire.is_broken() {
             return;
         }
         if failed.is_none() && wire.spared {
@@ -316,7 +331,7 @@ impl State {
         wire.sender.waker = None;
         if wire.receiver.gone {
             self.wires.remove(id);
-        } else if wire.ended.is_none() && wire.broken.is_none() {
+        } else {
             let Route { from, to, .. } = wire.route;
             self.finish(id, Some(format!("{} -> {}: closed by the sender", name(from), name(to))));
         }

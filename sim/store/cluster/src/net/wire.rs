@@ -19,6 +19,18 @@ use crate::timing::Alarm;
 /// the socket buffer were full.
 pub const IN_FLIGHT_FRAMES_MAX: usize = 64;
 
+/// Linux's shortest retransmission timeout, `TCP_RTO_MIN`.
+const RETRANSMISSION_MIN: Duration = Duration::from_millis(200);
+
+/// The time from `now` to the next retransmission of data that was first sent at `since`. Each timeout is twice the last.
+pub(super) fn until_retransmission(since: Duration, now: Duration) -> Duration {
+    let mut next = RETRANSMISSION_MIN;
+    while since + next < now {
+        next = 2 * next + RETRANSMISSION_MIN;
+    }
+    since + next - now
+}
+
 /// An in-flight message.
 #[derive(Debug)]
 pub(super) struct Flying {
@@ -56,6 +68,8 @@ pub(super) enum BreakKind {
     Silent,
     /// Each end times out, unless the partition heals first.
     UnlessHealed,
+    /// One host has lost power. The other end times out, unless its packets reach that host after a reboot.
+    UnlessRebooted,
 }
 
 /// One end of a stream: the task that waits there, and whether the end still exists.
@@ -131,6 +145,10 @@ pub(super) struct Wire {
     pub(super) spared: bool,
     /// Whether its way is cut.
     pub(super) cut: bool,
+    /// While the cut keeps its messages, the longest pause between two retransmissions.
+    pub(super) held: Option<Duration>,
+    /// When it sent the first message that a cut or a host without power has left unacknowledged.
+    pub(super) unacknowledged_since: Option<Duration>,
     /// Whether the sender waits for room.
     pub(super) blocked: bool,
     /// When the sender finished; the receiver learns of it after the last message.
@@ -156,6 +174,8 @@ impl Wire {
             begun: false,
             spared: false,
             cut: false,
+            held: None,
+            unacknowledged_since: None,
             blocked: false,
             ended: None,
             broken: None,
@@ -205,6 +225,18 @@ impl Wire {
         for at in moments.filter(|at| **at >= planned) {
             *at = if *at == planned { last } else { (*at).max(last) };
         }
+    }
+
+    /// Lets nothing arrive before `at`, neither a message nor the end of the stream.
+    pub(super) fn postpone(&mut self, at: Duration) {
+        let notice =
+            self.broken.as_mut().filter(|broken| broken.kind == BreakKind::Told).map(|broken| &mut broken.at);
+        let arrivals = self.flying.iter_mut().map(|message| &mut message.due);
+        arrivals
+            .chain([&mut self.order_due])
+            .chain(&mut self.ended)
+            .chain(notice)
+            .for_each(|due| *due = at.max(*due));
     }
 
     /// Takes out every message that has not arrived yet.

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use eraft_env::random::Draws;
 
 use super::error::Invalid;
-use super::fault::{Direction, MessageKind, RotStore, Shape, Stores};
+use super::fault::{CallFailure, CallKind, Direction, MessageKind, RotStore, Shape, Stores};
 use super::reader::Section;
 use super::setting::{Number, Setting};
 
@@ -91,7 +91,7 @@ macro_rules! listed {
     )* };
 }
 
-listed!(bool, Direction, MessageKind, RotStore, Shape, Stores);
+listed!(bool, CallFailure, CallKind, Direction, MessageKind, RotStore, Shape, Stores);
 
 /// The definition of a fault parameter whose sampled value is a `T`.
 pub(super) trait FaultParameter<T: Sampled> {

@@ -3,6 +3,7 @@
 //! `catalogue/` defines each action in one entry. The parser, the editor schema, the plan generator, the oracles, the shrinker and
 //! the timeline all read that entry. The IDs are stable, because scenarios, reports and artifacts contain them.
 
+mod calls;
 mod catalogue;
 mod decision;
 mod entry;
@@ -24,3 +25,4 @@ pub(super) use catalogue::DIRECTION;
 
 #[cfg(test)]
 mod tests;
+pub use calls::{CallFailure, CallKind};

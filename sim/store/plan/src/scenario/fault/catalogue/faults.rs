@@ -60,6 +60,13 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
                 key: "clients",
                 about: "Also partition the target from the clients.",
             };
+            #[serde(default)]
+            backlog_ms: u64 = Parameter {
+                key: "backlog_ms",
+                about: "Unless it is 0, messages are kept as in TCP, and arrive in order up to this long after the partition has healed.",
+                bounds: 0..=TIME_MS_MAX,
+                default: Setting::Fixed(0),
+            };
         },
         ends: Ends::ByUndo(Required),
         rules: Rules {
@@ -68,6 +75,7 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
             ..CONNECTIONS
         },
         impact: Impact::Links,
+        delays_by: backlog_ms,
         describe: |target| {
             let is_client = target.starts_with('c') || target == "a client";
             let others = match (is_client, clients) {
@@ -75,17 +83,19 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
                 (false, true) => "the other nodes and the clients",
                 (false, false) => "the other nodes",
             };
-            match shape {
+            let cut = match shape {
                 Shape::Symmetric => format!("{target} is partitioned from {others}"),
                 Shape::Inbound => format!("{target} can send to {others} but not receive from them"),
                 Shape::Outbound => format!("{target} can receive from {others} but not send to them"),
                 Shape::Bridge => format!("the group splits into two halves, bridged by {target}"),
                 Shape::Ring => "a ring partition leaves each node with a different majority".to_owned(),
-            }
+            };
+            if backlog_ms == 0 { cut } else { format!("{cut}, and the backlog arrives up to {backlog_ms} ms after the end") }
         },
         simpler: [
-            Action::NetPartition { shape, clients: false },
-            Action::NetPartition { shape: Shape::Symmetric, clients },
+            Action::NetPartition { shape, clients, backlog_ms: 0 },
+            Action::NetPartition { shape, clients: false, backlog_ms },
+            Action::NetPartition { shape: Shape::Symmetric, clients, backlog_ms },
         ],
     }
     145: "net.cut_link" NetCutLink {
@@ -170,6 +180,27 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
         impact: Impact::Targets,
         describe: |target| format!("{} of the control messages to and from {target} are held until they are out of date", percent(rate)),
         simpler: [Action::NetStale { rate: 1.0 }],
+    }
+    190: "net.calls" NetCalls {
+        about: "make every call of one kind to the target fail, from clients and from other nodes",
+        parameters: {
+            call: CallKind = Choice {
+                key: "call",
+                about: "The kind of request. With `seen`, one of the kinds that the run has sent so far, each equally likely.",
+                words: &CallKind::WORDS,
+                default: Some(CallKind::Seen),
+            };
+            failure: CallFailure = Choice {
+                key: "failure",
+                about: "How each call fails.",
+                words: &CallFailure::WORDS,
+                default: Some(CallFailure::LostReply),
+            };
+        },
+        ends: Ends::ByUndo(Required),
+        rules: Rules { random_targets: &[All, All, Leader], is_opt_in: true, ..NODES },
+        impact: Impact::Targets,
+        describe: |target| format!("{} to {target} {}", call.describe(), failure.describe()),
     }
     60: "net.lose_one" NetLoseOne {
         about: "drop one particular message",

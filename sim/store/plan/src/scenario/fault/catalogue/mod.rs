@@ -24,6 +24,7 @@ use eraft_sim_pure::oracles::*;
 use operations::operations;
 use workloads::workloads;
 
+use super::calls::{CallFailure, CallKind};
 use super::decision::MessageKind;
 use super::entry::Duration::{Optional, Required};
 use super::entry::Requirement::{FixedMembership, ShardGroups, SpareNodes, StandaloneGroup};
