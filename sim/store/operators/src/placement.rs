@@ -43,9 +43,11 @@ impl Operators {
             return;
         }
         let (node, operator) = self.script_operator(STEWARD, DEADLINE_MS).await;
-        *self.steward.lock() = Some(Steward { node, operator: operator.clone() });
+        *self.steward.lock() = Some(Steward { node: node.clone(), operator: operator.clone() });
         if cluster.shards != eraft_machine::ctrler::SHARDS_DEFAULT as u64 {
-            self.create(&operator).await;
+            // A redirect opens a connection from the machine of the calling task.
+            let operators = self.clone();
+            _ = node.spawn(async move { operators.create(&operator).await }).await;
         }
         let first: BTreeSet<GroupId> = (0..cluster.joined.min(cluster.groups)).map(places::group).collect();
         if !first.is_empty() {
