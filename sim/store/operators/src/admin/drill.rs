@@ -18,11 +18,14 @@ use eraft_sim_pure::oracles::{
     ADMIN_STATUS,
 };
 use eraft_sim_pure::statement;
+use madsim::time::sleep;
 
 use super::Admin;
 use super::{ensure, while_operator};
 
 const ATTEMPTS: u64 = 3;
+/// A leader avoids a member as its successor until that member's last few seconds with log writes were fast.
+const SECONDS_TO_FORGET_SLOWNESS: u64 = 5;
 /// Without faults, every member catches up within this time plus `CATCH_UP_TIMEOUTS` election timeouts.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(15);
 const CATCH_UP_TIMEOUTS: u32 = 20;
@@ -82,6 +85,14 @@ impl Admin {
         });
         for id in self.world.node_ids() {
             self.end_drain(id);
+        }
+        if self.world.has_hit(ActionKind::is_degradation) {
+            for _ in 0..SECONDS_TO_FORGET_SLOWNESS {
+                for members in &groups {
+                    self.request_comparison(members[0]).await;
+                }
+                sleep(Duration::from_secs(1)).await;
+            }
         }
         if self.world.plans(ActionKind::OpsAutoscale) {
             self.autoscale_drill(healthy).await;
