@@ -122,6 +122,8 @@ pub struct RunRequest {
     pub scenario_text: String,
     /// Whether the scenario is scripted: such a run has no random faults, and fails if a fault is not delivered.
     pub is_scripted: bool,
+    /// Whether the seed has composed `scenario_text` from the file.
+    pub is_composed: bool,
     /// The scenario's settings that are not part of the plan.
     pub model: Model,
     /// The oracles that `--no-premises` and `--skip` leave. The plan has no others.
@@ -204,6 +206,7 @@ impl Artifact {
             scenario: self.scenario.clone(),
             scenario_text: self.scenario_text.clone(),
             is_scripted: scenario::is_scripted(file, text).map_err(malformed)?,
+            is_composed: false,
             model: Model::of(file, text).map_err(malformed)?,
             scope: self.scope,
             seed: self.seed,

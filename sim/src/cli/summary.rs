@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eraft_sim_plan::scenario::{OF_PARKING, buggify_catalogue};
+use eraft_sim_plan::scenario::{ActionKind, OF_PARKING, buggify_catalogue};
 use eraft_sim_pure::allowances::Usage;
 use eraft_sim_pure::coverage::Coverage;
 use eraft_sim_pure::exemptions::Exemption;
@@ -100,12 +100,12 @@ impl Statistics {
             *self.exercised.entry(oracle.clone()).or_default() +=
                 u64::from(run.judged.get(oracle) > Some(&0));
         }
-        let had_effect = |kind: &&String| run.line.faults.get(*kind).is_some_and(|count| *count > 0);
         for kind in &run.kinds {
-            let partners = self.partners.entry(kind.clone()).or_default();
-            if had_effect(&kind) {
-                partners.extend(run.kinds.iter().filter(had_effect).cloned());
-            }
+            self.partners.entry(kind.clone()).or_default();
+        }
+        for pair in &run.overlaps {
+            let [Some(one), Some(other)] = pair.map(|index| run.kinds.get(index)) else { continue };
+            self.partners.entry(one.min(other).clone()).or_default().insert(one.max(other).clone());
         }
     }
 
@@ -118,14 +118,19 @@ impl Statistics {
         self.layers.as_ref().map(LayerTotals::unfinished).unwrap_or_default()
     }
 
-    /// Returns the pairs of enabled faults that never both had an effect in one run.
+    /// Returns the pairs of enabled kinds that one run can have.
+    fn possible_pairs(&self) -> impl Iterator<Item = [&str; 2]> {
+        let kinds = || self.partners.keys().map(String::as_str);
+        let pairs = kinds()
+            .flat_map(move |one| kinds().filter(move |other| *other > one).map(move |other| [one, other]));
+        pairs.filter(
+            |pair| !matches!(pair.map(ActionKind::by_id), [Some(one), Some(other)] if !one.can_meet(other)),
+        )
+    }
+
+    /// Returns the possible pairs whose effects never overlapped.
     fn uncombined(&self) -> Vec<[&str; 2]> {
-        let mut pairs = Vec::new();
-        for (kind, partners) in &self.partners {
-            let others = self.partners.keys().filter(|other| *other > kind && !partners.contains(*other));
-            pairs.extend(others.map(|other| [&kind[..], other]));
-        }
-        pairs
+        self.possible_pairs().filter(|[one, other]| !self.partners[*one].contains(*other)).collect()
     }
 
     /// Returns the contents of the `--summary` file.
@@ -223,12 +228,11 @@ impl Statistics {
                 .take(if details { usize::MAX } else { 1 })
                 .map(|line| ("allowance", line)),
         );
-        let (kinds, never) = (self.partners.len(), self.uncombined());
-        if kinds > 1 {
-            let pairs = kinds * (kinds - 1) / 2;
+        let (pairs, never) = (self.possible_pairs().count(), self.uncombined());
+        if pairs > 0 {
             facts.push((
                 "fault pairs",
-                format!("{} of {pairs} had an effect in the same run", pairs - never.len()),
+                format!("{} of {pairs} had an effect at the same time", pairs - never.len()),
             ));
         }
         if !never.is_empty() {
@@ -352,6 +356,7 @@ mod tests {
             [(AVAILABILITY_LEADER.to_owned(), checks), (occasions_key(AVAILABILITY_LEADER), 100)].into();
         Run {
             kinds: faults.keys().cloned().collect(),
+            overlaps: Vec::from_iter((faults.len() > 1).then_some([0, 1])),
             judged,
             ..Line { faults, ..Line::new(&request, &outcome) }.into()
         }
@@ -373,7 +378,7 @@ mod tests {
         let applied = "availability.leader to 30% of 200 heartbeats during faults";
         assert_eq!(
             values,
-            [applied, "availability.leader 50.0%", "2 of 3 had an effect in the same run", "a + c"]
+            [applied, "availability.leader 50.0%", "2 of 3 had an effect at the same time", "a + c"]
         );
         let json = serde_json::to_value(statistics.with(&Summary::default())).unwrap();
         assert_eq!(

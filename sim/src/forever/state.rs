@@ -1,7 +1,7 @@
 //! The state of an open-ended campaign. Its results log has the totals in place of a line for each run, and is replaced as a whole,
 //! so its size is bounded.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -69,7 +69,8 @@ pub struct State {
 
 impl State {
     /// The file in `out` that has the state of a campaign with `head`, which may be that of an earlier release.
-    pub(crate) fn existing_path(out: &Path, head: &Head) -> Option<PathBuf> {
+    #[cfg(madsim)]
+    pub(crate) fn existing_path(out: &Path, head: &Head) -> Option<std::path::PathBuf> {
         let own = Some(out.join(results::file_name(head.shard))).filter(|path| results::is_continuous(path));
         own.or_else(|| stored::path_in(out))
     }

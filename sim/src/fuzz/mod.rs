@@ -9,6 +9,7 @@ mod findings;
 pub(crate) mod layers;
 mod line;
 mod lock;
+mod overlaps;
 pub mod results;
 #[cfg(madsim)]
 pub(crate) mod schedulers;
@@ -38,7 +39,7 @@ pub use results::{Head, ResultsError, Run, Writer, merge};
 )]
 pub(crate) use {eraft_testbed_core::results::is_written, lock::claim};
 
-use eraft_sim_plan::scenario::{self, Scenario};
+use eraft_sim_plan::scenario::{self, Composed, Scenario};
 use eraft_sim_plan::schedule::Plan;
 use eraft_sim_pure::coverage::Coverage;
 use eraft_sim_pure::outcome::{Outcome, Verdict};
@@ -81,7 +82,13 @@ impl Source {
 
     /// Builds the request to run this scenario with `seed`.
     pub fn request(&self, seed: u64, mutant: Option<&str>) -> RunRequest {
+        if self.scenario.is_composed {
+            let Composed { text, scenario } = Composed::new(&self.scenario, &self.file, &self.text, seed);
+            let source = Self { file: self.file.clone(), text, scenario }.within(self.scenario.scope);
+            return RunRequest { is_composed: true, ..source.request(seed, mutant) };
+        }
         RunRequest {
+            is_composed: false,
             scenario_file: self.file.clone(),
             scenario: self.scenario.name.clone(),
             scenario_text: self.text.clone(),
@@ -417,11 +424,10 @@ impl Tally {
         counts.runs += 1;
         counts.fault_runs.0 += u64::from(!run.kinds.is_empty());
         counts.fault_runs.1 += u64::from(line.faults.values().any(|delivered| *delivered > 0));
-        for kind in run.kinds.iter().chain(&run.points) {
-            add(&mut counts.enabled, kind, 1);
-        }
-        for check in &run.checks {
-            add(&mut counts.checks, check, 1);
+        // A composed scenario names nothing that its runs must exercise.
+        if !run.is_composed {
+            run.kinds.iter().chain(&run.points).for_each(|kind| add(&mut counts.enabled, kind, 1));
+            run.checks.iter().for_each(|check| add(&mut counts.checks, check, 1));
         }
         for (kind, delivered) in &line.faults {
             add(&mut summary.faults, kind, *delivered);

@@ -142,6 +142,12 @@ pub struct Run {
     pub line: Line,
     /// The enabled fault kinds.
     pub kinds: Vec<String>,
+    /// The pairs of `kinds`, by their indexes, whose effects have overlapped in time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub overlaps: Vec<[usize; 2]>,
+    /// Whether the seed has chosen the kinds and the oracles.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_composed: bool,
     /// The enabled buggify points.
     #[serde(default)]
     pub points: Vec<String>,
@@ -169,6 +175,8 @@ impl Run {
             line,
             unfired: unfired.filter_map(name).collect(),
             kinds: request.plan.kinds.clone(),
+            overlaps: super::overlaps::of(&request.plan, &outcome.hits, &outcome.faults),
+            is_composed: request.is_composed,
             points: request.plan.configuration.buggify.keys().cloned().collect(),
             checks: request.plan.must_judge().into_iter().map(str::to_owned).collect(),
             judged: outcome.judged,
@@ -189,6 +197,8 @@ impl From<Line> for Run {
         Self {
             line,
             kinds: Vec::new(),
+            overlaps: Vec::new(),
+            is_composed: false,
             unfired: Vec::new(),
             points: Vec::new(),
             checks: Vec::new(),
@@ -230,6 +240,7 @@ pub fn read(path: &Path) -> Result<(Head, Vec<Run>, bool), ResultsError> {
 }
 
 /// Whether `path` has the results of a continuous campaign.
+#[cfg(madsim)]
 pub(crate) fn is_continuous(path: &Path) -> bool {
     Reader::open::<FirstLine>(path).is_ok_and(|(first, _)| first.is_continuous)
 }

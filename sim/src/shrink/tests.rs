@@ -61,6 +61,7 @@ pub(crate) fn request() -> RunRequest {
         scenario: "fake".to_owned(),
         scenario_text: TEXT.to_owned(),
         is_scripted: false,
+        is_composed: false,
         model: scenario.model.clone(),
         scope: scenario.scope,
         seed: 7,

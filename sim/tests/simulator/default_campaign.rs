@@ -33,7 +33,7 @@ fn default_campaign_prints_commands_that_repeat_a_failure_of_any_layer() {
         ("election.vote_twice", "raft_scheduler"),
         ("shardkv.skip_config", "shard_scheduler"),
         ("lease.cleanup_misses_key", "txn_scheduler"),
-        ("async.deadline_without_timer", "dense_"),
+        ("async.deadline_without_timer", "composed"),
     ] {
         let home = TempDir::new().unwrap();
         let found =
@@ -211,4 +211,34 @@ fn buggify_section_selects_limits_only_by_their_prefix() {
         scenario.buggify.unwrap().points.contains(&"limits.shard_chunk")
     };
     assert_eq!(["*", "l*", "limits.*", "limits.shard_chunk"].map(has_limits), [false, false, true, true]);
+}
+
+/// Regression: the operator followed a redirect from outside of its machine, so it never reached the leader.
+#[test]
+fn bootstrap_follows_a_redirect_of_the_only_known_controller() {
+    let text = "cluster = { ctrlers = 3, groups = 1, nodes = 1, shards = 2 }\n\
+                workload = { addresses = 1, operations = 2 }\nphases = { safety_ms = 500, heal = 'all' }";
+    let source = Source {
+        file: String::new(),
+        text: text.to_owned(),
+        scenario: Scenario::parse("s.toml", text).unwrap(),
+    };
+    for seed in 0..4 {
+        let outcome =
+            run(eraft_sim::world::run, &source.request(seed, None), &RunOptions::default()).unwrap();
+        assert_eq!(outcome.violation, None);
+    }
+}
+
+#[test]
+fn composed_failure_is_repeated_by_its_seed_and_its_artifact_is_a_plain_scenario() {
+    let home = TempDir::new().unwrap();
+    let options = "--mutant kv.no_dedup --set workload.clients=2";
+    let found = shell(&home, &format!("eraft-sim fuzz scenarios/composed.toml {options}"), 1);
+    let [replay, again] = rows(&found, "reproduce")[..] else { panic!("{found}") };
+    assert!(again.ends_with("--set 'workload.clients=2' --mutant kv.no_dedup"), "{again}");
+    assert_eq!(rows(&shell(&home, again, 1), "violation"), rows(&found, "violation"));
+    shell(&home, &format!("{replay} --scenario plan.toml"), 0);
+    let plan = Source::read(&home.path().join("plan.toml")).unwrap().scenario;
+    assert!(!plan.is_composed && !plan.faults.is_empty());
 }

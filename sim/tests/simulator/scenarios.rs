@@ -5,7 +5,7 @@ use std::path::Path;
 
 use eraft_sim::fuzz::Source;
 use eraft_sim::runner::{RunOptions, run};
-use eraft_sim_plan::scenario::{ActionKind, Scenario};
+use eraft_sim_plan::scenario::Scenario;
 use eraft_sim_pure::outcome::Verdict;
 
 /// While one node is down, its disk and that of another node are slow.
@@ -155,17 +155,6 @@ fn small_disks_report_each_broken_rule_in_a_run_that_otherwise_passes() {
         assert!(found.oracle == "resource.space" && found.message.contains(words), "{mutant}: {found:?}");
         assert_eq!(violation(seed, None), None, "{file}, seed {seed}");
     }
-}
-
-#[test]
-fn combined_scenarios_enable_every_fault() {
-    let combined = sources("swarm").into_iter().filter(|source| source.file.ends_with("combined.toml"));
-    let random = combined.flat_map(|source| source.scenario.random_faults).flat_map(|random| random.kinds);
-    let enabled: Vec<ActionKind> = random.map(|fault| fault.profile.kind).collect();
-    // The oracle of a degradation does not allow for lost data or rejected writes, and a capacity needs a large, steady state.
-    let needs_own_scenario = |kind: &ActionKind| kind.is_degradation() || *kind == ActionKind::DiskSmall;
-    let is_missing = |kind: &ActionKind| !needs_own_scenario(kind) && !enabled.contains(kind);
-    assert_eq!(ActionKind::ALL.into_iter().filter(is_missing).collect::<Vec<_>>(), []);
 }
 
 #[test]

@@ -16,6 +16,7 @@ use std::time::Duration;
 use clap::{Parser, Subcommand};
 use eraft_base::mutants::MutantId;
 use eraft_base::untrusted;
+use eraft_sim::fuzz::Source;
 use eraft_testbed_core::failure::Failure;
 
 /// The time for tasks to end after a command.
@@ -133,3 +134,27 @@ fn program(asked: Option<&Path>, mutant: Option<MutantId>) -> Result<PathBuf, Fa
 #[cfg(test)]
 #[path = "../../../sim/tests/common/executable.rs"]
 mod executable;
+
+/// Reads a scenario that real processes can run.
+fn read_scenario(path: &Path) -> Result<Source, Failure> {
+    let source = Source::read(path).map_err(Failure::usage)?;
+    if source.scenario.is_composed {
+        return Err(Failure::usage(format!(
+            "{}: only the simulator composes runs; choose a scenario that names its faults, such as scenarios/swarm/kv.toml",
+            path.display()
+        )));
+    }
+    Ok(source)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn read_scenario_refuses_one_that_would_run_without_its_faults() {
+        let scenarios = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
+        assert!(read_scenario(&scenarios.join("composed.toml")).is_err());
+        assert!(read_scenario(&scenarios.join("swarm/kv.toml")).is_ok());
+    }
+}

@@ -302,7 +302,7 @@ impl Job {
 
 pub(super) async fn execute(arguments: Arguments) -> Result<u8, Failure> {
     let job = Job {
-        source: Source::read(&arguments.scenario).map_err(Failure::usage)?,
+        source: super::read_scenario(&arguments.scenario)?,
         seed: arguments.seed,
         time: arguments.minutes.map(|minutes| Duration::from_secs(60 * minutes)),
         patience: arguments.patience,

@@ -282,7 +282,7 @@ pub(super) async fn execute(arguments: Arguments) -> Result<u8, Failure> {
         true => USUAL.map(PathBuf::from).to_vec(),
         false => arguments.scenarios.clone(),
     };
-    let sources = files.iter().map(|file| Source::read(file).map_err(Failure::usage));
+    let sources = files.iter().map(|file| super::read_scenario(file));
     let sources = sources.collect::<Result<Vec<_>, _>>()?;
     let names: Vec<&str> = sources.iter().map(|source| &*source.scenario.name).collect();
     if names.iter().collect::<BTreeSet<_>>().len() < names.len() {

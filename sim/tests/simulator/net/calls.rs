@@ -1,19 +1,18 @@
 //! `net.calls` fails the calls of one kind, and no others.
 
-use bytes::Bytes;
+use eraft_env::frames::Splitter;
 use eraft_env::link::Channel;
 use eraft_env::random::Draws;
 use eraft_proto::kv::{self, request::Operation};
 use eraft_sim_plan::scenario::fault::{CallFailure, CallKind};
 use futures_util::StreamExt;
 use madsim::time::timeout;
-use prost::Message as _;
 
 use super::support::*;
 
 /// Sends `message`, and returns whether it arrives, or `None` if the stream breaks.
-async fn arrives(pipe: &mut Pipe, message: Vec<u8>) -> Option<bool> {
-    pipe.input.send(Ok(Bytes::from(message))).await.ok()?;
+async fn arrives(pipe: &mut Pipe, message: &impl prost::Message) -> Option<bool> {
+    pipe.input.send(Ok(Splitter::default().split(message).remove(0))).await.ok()?;
     timeout(millis(50), pipe.output.next()).await.map_or(Some(false), |item| item?.ok().map(|_| true))
 }
 
@@ -31,10 +30,7 @@ fn failing_calls_lose_the_request_or_the_reply_of_their_kind_until_the_fault_end
                 let request =
                     kv::Request { id, deadline_ms: 9, operation: Some(operation), ..Default::default() };
                 let reply = kv::Reply { id, ..Default::default() };
-                [
-                    arrives(&mut requests, request.encode_to_vec()).await,
-                    arrives(&mut replies, reply.encode_to_vec()).await,
-                ]
+                [arrives(&mut requests, &request).await, arrives(&mut replies, &reply).await]
             };
             let fail = || {
                 net.fail_calls(

@@ -147,7 +147,7 @@ fn in_both<'a>(rows: impl Iterator<Item = (&'a Source, Option<MutantId>)>) -> Ve
 pub(super) async fn execute(arguments: Arguments) -> Result<u8, Failure> {
     let is_markdown = arguments.markdown;
     let files = if arguments.scenarios.is_empty() { usual()? } else { arguments.scenarios.clone() };
-    let read = |file: &Path| Source::read(file).map_err(Failure::usage);
+    let read = super::read_scenario;
     let sources = files.iter().map(|file| read(file)).collect::<Result<Vec<_>, _>>()?;
     let (real, scripts): (Vec<_>, Vec<_>) =
         sources.iter().partition(|source| left_out(&source.scenario.steps).is_empty());

@@ -20,6 +20,8 @@ table! {
         name: Option<String>,
         /// A one-line description.
         about: String,
+        /// Each seed draws a few workloads, operators' actions and faults, and the settings that this file leaves open.
+        compose: bool,
         /// The cluster's groups and limits.
         cluster: ClusterSettings,
         /// The client workload.

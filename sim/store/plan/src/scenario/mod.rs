@@ -16,6 +16,7 @@
 mod buggify;
 mod call;
 mod checks;
+mod compose;
 mod consistency;
 mod error;
 mod export;
@@ -45,6 +46,7 @@ pub use buggify::Buggify;
 pub use buggify::OF_PARKING;
 pub use buggify::catalogue as buggify_catalogue;
 pub use call::Call;
+pub use compose::Composed;
 pub use error::ScenarioError;
 pub use export::Exported;
 pub use fault::MessageKind;
@@ -119,6 +121,8 @@ pub struct Scenario {
     pub name: String,
     /// A one-line description.
     pub about: String,
+    /// Whether each seed runs the scenario that [`Composed`] makes from this one.
+    pub is_composed: bool,
     /// The group.
     pub cluster: ClusterSettings,
     /// The clients.
@@ -154,7 +158,17 @@ pub struct Scenario {
 impl Scenario {
     /// Reads a scenario; `file` is named in errors, and names a scenario that has no name.
     pub fn parse(file: &str, text: &str) -> Result<Self, ScenarioError> {
-        reader::with_root(file, text, |root| Self::read(root, stem(file)))
+        let scenario = reader::with_root(file, text, |root| Self::read(root, stem(file)))?;
+        if scenario.is_composed {
+            Composed::attempt(&scenario, file, text, 0).map_err(
+                |ScenarioError { key, message, .. }| {
+                    let message =
+                        format!("no composed run fits the other settings; for example, {key}: {message}");
+                    Invalid::at(&["compose"], message).locate(file, text)
+                },
+            )?;
+        }
+        Ok(scenario)
     }
 
     fn read(root: &Section<'_>, default_name: String) -> Result<Self, Invalid> {
@@ -171,6 +185,7 @@ impl Scenario {
         Ok(Self {
             name: file.name.unwrap_or(default_name),
             about: file.about,
+            is_composed: file.compose,
             heal: file.phases.heal.unwrap_or(if steps.is_empty() { Heal::Majority } else { Heal::All }),
             buggify: file.buggify.map(|table| Buggify::new(table, &smallest)).transpose()?,
             checks: checks::select(file.checks, usual, &model)?,
@@ -199,6 +214,9 @@ impl Scenario {
 fn read_settings(root: &Section<'_>) -> Result<(File, Vec<Step>), Invalid> {
     nodes::check_is_table(root)?;
     let mut file: File = root.read(Others::Keys(&[]))?;
+    if let Some(key) = ["random_faults", "steps"].into_iter().find(|key| file.compose && root.has(key)) {
+        return Err(root.error(key, "a composed scenario draws its own actions; remove this or `compose`"));
+    }
     consistency::check_cluster(&file.cluster)?;
     let steps = steps::read(root, &file.cluster.smallest())?;
     consistency::complete(&mut file, root, !steps.is_empty())?;

@@ -144,6 +144,17 @@ impl Override {
         (holding.len() < also.len()).then(|| Self { path, value: holding.into() })
     }
 
+    /// The lines in which [`Self::apply_all`] has recorded the overrides of `text`.
+    pub(super) fn records_of(text: &str) -> String {
+        Self::recorded_in(text).map(|it| format!("{RECORD}{it}\n")).collect()
+    }
+
+    /// A scenario that has only this value.
+    pub(super) fn as_table(&self) -> Table {
+        let nest = |value, key: &String| Value::Table(Table::from_iter([(key.clone(), value)]));
+        self.path.iter().rfold(self.value.clone(), nest).as_table().cloned().unwrap_or_default()
+    }
+
     /// The overrides that [`Self::apply_all`] has recorded in `text`, as arguments of `--set`.
     pub fn recorded_in(text: &str) -> impl Iterator<Item = &str> {
         text.lines().map_while(|line| line.strip_prefix(RECORD))

@@ -1,9 +1,7 @@
-//! Varies a dense scenario from seed to seed, for the default campaign.
+//! Varies a dense or composed scenario from seed to seed, for the default campaign.
 //!
-//! A scenario samples each buggify point, fault and setting independently, so three rare conditions seldom coincide, and features
-//! of different scenarios never do. A variation is a list of `--set` overrides, so its run is repeated like any other.
-
-use std::collections::BTreeSet;
+//! A scenario samples each buggify point, fault and setting independently, so three rare conditions seldom coincide.
+//! A variation is a list of `--set` overrides, so its run is repeated like any other.
 
 use eraft_base::limits::Limit;
 use eraft_env::buggify::Point;
@@ -12,28 +10,20 @@ use eraft_sim_pure::oracles::RESOURCE_IDLE;
 use toml::{Table, Value};
 
 use super::buggify::OF_PARKING;
-use super::{ActionKind, Cluster, Heal, Override, RandomFault, Scenario};
+use super::{Override, Scenario};
 use crate::schedule::{Configuration, Plan};
 
-/// The shares of the runs with each variation. They are independent, except that no run is both focused and overtaken, or crossed and scaled.
+/// The shares of the runs with each variation. They are independent, except that no run is both focused and overtaken.
 const FOCUSED_SHARE: f64 = 0.4;
-const CROSSED_SHARE: f64 = 0.4;
 const IDLE_SHARE: f64 = 0.1;
 const OVERTAKEN_SHARE: f64 = 0.3;
 const SCALED_SHARE: f64 = 0.25;
-/// The scenarios of features mostly have groups of one node, which are cheap but never fail over or install a snapshot. So this
-/// share of their crossed runs has groups of three, and borrows from one of the scenarios of replication.
-const REPLICATED_SHARE: f64 = 0.6;
-const OF_REPLICATION: [&str; 3] = ["dense_raft", "dense_snapshots", "dense_snapshots"];
 /// The fault phase of a scaled run lasts for at least this many of its longest faults, but is at most doubled.
 const LONGEST_FAULTS_PER_PHASE: u64 = 2;
 /// A focused run lowers this many limits.
 const FOCUSED_LIMITS: usize = 4;
-/// The settings that say which nodes exist and how fast they must be, and not how they work.
-const OF_TOPOLOGY: [&str; 8] =
-    ["nodes", "ctrlers", "groups", "joined", "shards", "spares", "election_timeout_ms", "heartbeat_ms"];
 
-/// A scenario that is varied, or that lends its faults and settings to others.
+/// A scenario that is varied.
 #[derive(Debug)]
 pub struct Variable {
     scenario: Scenario,
@@ -44,34 +34,25 @@ impl Variable {
     /// Returns `None` for a scenario without random faults. `text` is the source of `scenario`.
     pub fn new(scenario: &Scenario, text: &str) -> Option<Self> {
         let written = text.parse().ok().filter(|_| !scenario.is_scripted())?;
-        Some(Self { scenario: scenario.clone(), written })
+        Some(Self::of(scenario.clone(), written))
     }
 
-    /// Returns the overrides of the run with `seed`, which may borrow from one of `others`.
-    pub fn overrides(&self, others: &[&Self], seed: u64) -> Vec<Override> {
+    pub(super) fn of(scenario: Scenario, written: Table) -> Self {
+        Self { scenario, written }
+    }
+
+    /// Returns the overrides of the run with `seed`.
+    pub fn overrides(&self, seed: u64) -> Vec<Override> {
         let draws = Draws::new(seed, "variation");
         let draw = |site| draws.draw(site, 0, 0);
         let mut overrides = Vec::new();
         // availability.progress expects every node to return with its data, and every write to be accepted.
         let scripted = self.scenario.faults.iter().map(|fault| &fault.profile);
-        let mut profiles = scripted.chain(self.random_faults().map(|fault| &fault.profile));
+        let random = self.scenario.random_faults.iter().flat_map(|random| &random.kinds);
+        let mut profiles = scripted.chain(random.map(|fault| &fault.profile));
         let is_degraded = profiles.any(|profile| profile.kind.is_degradation());
         let cluster = self.scenario.cluster.largest();
-        if !is_degraded && draw("is crossed").chance(CROSSED_SHARE) {
-            let is_replicated = cluster.nodes > 1 && draw("is replicated").chance(REPLICATED_SHARE);
-            let name = draw("lender").pick(&OF_REPLICATION).filter(|_| is_replicated);
-            if let Some(lender) =
-                others.iter().find(|other| name.is_some_and(|name| other.scenario.name == *name))
-            {
-                overrides.push(set(&["cluster", "nodes"], 3));
-                overrides.extend(
-                    self.crossed_with(lender, &Cluster { nodes: 3, ..self.scenario.cluster.smallest() }),
-                );
-            } else if let Some(other) = draw("other").pick(others) {
-                overrides.extend(self.crossed_with(other, &self.scenario.cluster.smallest()));
-            }
-        } else if !is_degraded && draw("is scaled").chance(SCALED_SHARE / (1.0 - CROSSED_SHARE)) {
-            // Borrowed settings would move the thresholds.
+        if !is_degraded && draw("is scaled").chance(SCALED_SHARE) {
             overrides.extend(self.scaled(seed, &mut draw("scale")));
         }
         if draw("is focused").chance(FOCUSED_SHARE) {
@@ -141,50 +122,6 @@ impl Variable {
         }
         overrides
     }
-
-    /// Takes the settings of `other`, and those of its faults that fit `cluster`. The workload and the faults that have a table stay.
-    fn crossed_with(&self, other: &Self, cluster: &Cluster) -> Vec<Override> {
-        let borrowed = other.random_faults().filter(|fault| fits(fault, cluster));
-        let borrowed: Vec<ActionKind> = borrowed.map(|fault| fault.profile.kind).collect();
-        let own = self.random_faults().map(|fault| fault.profile.kind);
-        let kept = own.filter(|kind| is_workload(*kind) || self.table_of(*kind).is_some());
-        let kinds: BTreeSet<&str> = kept.chain(borrowed.iter().copied()).map(ActionKind::id).collect();
-
-        let mut overrides = vec![set(&["random_faults", "kinds"], Vec::from_iter(kinds))];
-        let table =
-            |kind: &ActionKind| Some(set(&["random_faults", kind.id()], other.table_of(*kind)?.clone()));
-        overrides.extend(borrowed.iter().filter_map(table));
-        let settings = other.written.get("cluster").and_then(Value::as_table).into_iter().flatten();
-        let settings = settings.filter(|(key, _)| !OF_TOPOLOGY.contains(&key.as_str()));
-        overrides.extend(settings.map(|(key, value)| set(&["cluster", key], value.clone())));
-        if other.scenario.heal == Heal::All {
-            overrides.push(set(&["phases", "heal"], "all"));
-        }
-        overrides
-    }
-
-    fn random_faults(&self) -> impl Iterator<Item = &RandomFault> {
-        self.scenario.random_faults.iter().flat_map(|random| &random.kinds)
-    }
-
-    fn table_of(&self, kind: ActionKind) -> Option<&Value> {
-        self.written.get("random_faults")?.get(kind.id())
-    }
-}
-
-/// Whether `kind` is part of a scenario's workload: it starts clients or autoscalers, or changes the placement or the members.
-fn is_workload(kind: ActionKind) -> bool {
-    use ActionKind as K;
-    kind.is_placement_change()
-        || kind.catalogue() == super::Catalogue::Workload
-        || [K::OpsMembers, K::OpsAutoscale].contains(&kind)
-}
-
-/// Whether a scenario of `cluster` can borrow `fault`.
-fn fits(fault: &RandomFault, cluster: &Cluster) -> bool {
-    let (kind, mut triggers) = (fault.profile.kind, fault.profile.after.iter().flatten());
-    let can_fire = cluster.groups > 0 || !triggers.any(|trigger| trigger.is_of_shards());
-    !is_workload(kind) && !kind.is_degradation() && kind.check_cluster(cluster).is_ok() && can_fire
 }
 
 fn integer(number: u64) -> Value {

@@ -5,8 +5,12 @@ use eraft_env::buggify::Point;
 
 use super::faults::SCRIPTED;
 use super::{FaultEvent, Plan};
-use crate::scenario::ActionKind::{self, ClientApi, ClientApplication, ClientGateway, ClientTransactions};
-use crate::scenario::{Action, Heal, RotStore, Target};
+use crate::scenario::ActionKind::{
+    self, ClientApi, ClientApplication, ClientGateway, ClientTransactions, DiskSmall, OpsAutoscale,
+    OpsDataLost, OpsRecover, OpsSettings,
+};
+use crate::scenario::fault::Requirement::{FixedMembership, ShardGroups, SpareNodes, StandaloneGroup};
+use crate::scenario::{Action, Catalogue, Heal, Impact, RotStore, Target};
 
 /// If the first random `client.transactions` is this late, the run may postpone it to the end of the faults.
 const LATE_TRANSACTIONS_MS: u64 = 2_000;
@@ -15,12 +19,25 @@ const LATE_TRANSACTIONS_MS: u64 = 2_000;
 fn excludes(kind: ActionKind, other: ActionKind) -> bool {
     match kind {
         // The operator's tools and the other clients need the key-value machine.
-        ClientApplication => {
-            matches!(other, ClientApi | ClientGateway | ClientTransactions) || other.id().starts_with("ops.")
-        }
+        ClientApplication => other != kind && other.catalogue() != Catalogue::Fault,
         // API clients call the gateways themselves, and their oracles allow no loss of keys.
-        ClientApi => matches!(other, ClientGateway | ActionKind::OpsDataLost),
+        ClientApi => matches!(other, ClientGateway | OpsDataLost),
+        // availability.progress expects every node to return with its data, and every write to be accepted.
+        _ if kind.is_degradation() => {
+            other.impact() == Impact::ClientsPermanently
+                || matches!(other, DiskSmall | OpsRecover | OpsDataLost | OpsAutoscale | OpsSettings)
+        }
         _ => false,
+    }
+}
+
+impl ActionKind {
+    /// Whether one run can have both entries.
+    pub fn can_meet(self, other: Self) -> bool {
+        let has = |requirement| [self, other].iter().any(|kind| kind.requirements().contains(&requirement));
+        let is_contradictory =
+            has(SpareNodes) && has(FixedMembership) || has(ShardGroups) && has(StandaloneGroup);
+        !is_contradictory && !excludes(self, other) && !excludes(other, self)
     }
 }
 
@@ -71,8 +88,7 @@ impl Plan {
         self.remove_random(|kind| kind.check_cluster(&cluster).is_err());
         // Administrative operations are repeated after the faults, but only on groups whose members are all healthy.
         // A standby group's start command starts all of its nodes.
-        let needs_all =
-            |kind: ActionKind| (heals_all && kind.is_administrative()) || kind == ActionKind::OpsAutoscale;
+        let needs_all = |kind: ActionKind| (heals_all && kind.is_administrative()) || kind == OpsAutoscale;
         if self.faults.iter().any(|fault| fault.is_random() && needs_all(fault.kind())) {
             self.configuration.heal = Heal::All;
         }
@@ -80,7 +96,7 @@ impl Plan {
         if first_ms >= Some(LATE_TRANSACTIONS_MS)
             && self.configuration.heal == Heal::Majority
             && cluster.spares == 0
-            && self.faults.iter().all(|fault| fault.kind() != ActionKind::OpsRecover)
+            && self.faults.iter().all(|fault| fault.kind() != OpsRecover)
             && let Some(place) = self.faults.iter().position(is_transactions)
         {
             let at_ms = self.configuration.phases.safety_ms - 1;

@@ -90,7 +90,7 @@ fn what_the_rules_make_is_right() {
     world.right(leave(&[101]));
     world.right(leave(&[100, 102, 103]));
     world.right(join(&[104]));
-    let judged: BTreeMap<_, _> = world.configs.judged().into_iter().collect();
+    let judged: BTreeMap<_, _> = world.configs.judged().collect();
     assert!(judged["ctrler.minimal"] >= 8 && judged["ctrler.refused"] >= 10, "{judged:?}");
 }
 

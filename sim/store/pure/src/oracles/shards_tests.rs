@@ -150,7 +150,8 @@ fn a_shard_that_is_handed_over_as_it_should_be_breaks_nothing() {
     let delete = Operation::Delete(pb::Delete { shard: SHARD.0, born: 1 });
     world.apply(FROM, delete, Writes::default().data(1, None).tenures(Vec::new())).unwrap();
     world.writes(TO, 2, 1).unwrap();
-    assert!(world.shards.judged().iter().all(|(_, judged)| *judged > 0), "{:?}", world.shards.judged());
+    let judged = Vec::from_iter(world.shards.judged());
+    assert!(judged.iter().all(|(_, count)| *count > 0), "{judged:?}");
 }
 
 #[test]

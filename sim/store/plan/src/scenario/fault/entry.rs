@@ -82,8 +82,8 @@ pub enum Hits {
 }
 
 /// A condition that a cluster must meet for a fault to be possible.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Requirement {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Requirement {
     ShardGroups,
     SpareNodes,
     FixedMembership,
@@ -106,6 +106,23 @@ impl Requirement {
     }
 }
 
+/// A condition without which an entry would seldom have an effect. The settings for a later one override those for an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Need {
+    /// The run also has this entry.
+    With(ActionKind),
+    /// Nodes talk to each other.
+    Peers,
+    /// Each group survives the loss of a member.
+    Followers,
+    /// The state is larger than the log and the writes in flight.
+    LargeState,
+    /// The timeouts are long enough for lasting delays on both sides of them.
+    LongTimeouts,
+    /// Some groups have not joined, and the run is long enough to measure its load.
+    Standby,
+}
+
 /// Where a fault applies, and what it needs from a scenario.
 pub(super) struct Rules {
     pub(super) hits: Hits,
@@ -116,6 +133,10 @@ pub(super) struct Rules {
     /// The targets that `[random_faults]` samples from by default. Their order determines the plan of a seed.
     pub(super) random_targets: &'static [Target],
     pub(super) requires: &'static [Requirement],
+    /// What a composed run adds for the entry.
+    pub(super) needs: &'static [Need],
+    /// The entry's table in the `[random_faults]` of a composed run.
+    pub(super) drawn: &'static str,
     /// Whether patterns such as `ops.*` skip the fault.
     pub(super) is_opt_in: bool,
     /// The oracles that are enabled only in scenarios that contain the fault.
@@ -322,7 +343,6 @@ impl ActionKind {
     }
 
     /// Whether the fault stays active until it is ended. The downtime that follows a crash does not count as active.
-    #[cfg(any(madsim, test))]
     pub fn stays_active(self) -> bool {
         matches!(self.ends(), Ends::ByUndo(_) | Ends::WithFaultPhase | Ends::WithDegradedPhase)
     }
@@ -349,6 +369,18 @@ impl ActionKind {
     pub(crate) fn check_cluster(self, cluster: &Cluster) -> Result<(), String> {
         let unmet = self.rules().requires.iter().find_map(|requirement| requirement.unmet(cluster));
         unmet.map_or(Ok(()), |requirement| Err(format!("{self} needs {requirement}")))
+    }
+
+    pub(crate) fn requirements(self) -> &'static [Requirement] {
+        self.rules().requires
+    }
+
+    pub(crate) fn needs(self) -> &'static [Need] {
+        self.rules().needs
+    }
+
+    pub(crate) fn drawn(self) -> &'static str {
+        self.rules().drawn
     }
 
     /// Whether an operator injects this fault through the admin API, or on a node's disks.

@@ -11,11 +11,13 @@ mod placement;
 mod profile;
 mod values;
 
+pub use calls::{CallFailure, CallKind};
 pub use catalogue::{Action, ActionKind, Ranges};
 pub use decision::MessageKind;
 pub use decision::{Decision, Effect};
 pub(super) use entry::Hits;
 pub use entry::{Catalogue, Impact, seconds};
+pub(crate) use entry::{Need, Requirement};
 pub use placement::Placed;
 pub use profile::Profile;
 pub use values::{Direction, RotStore, Shape, Stores, Trigger};
@@ -25,4 +27,3 @@ pub(super) use catalogue::DIRECTION;
 
 #[cfg(test)]
 mod tests;
-pub use calls::{CallFailure, CallKind};

@@ -26,9 +26,12 @@ fn crashes_do_not_stay_active_but_corruption_does() {
 
 #[test]
 fn simpler_partition_changes_one_parameter_at_a_time() {
+    let partition = |shape, clients, backlog_ms| {
+        action("net.partition", &format!("shape = '{shape}'\nclients = {clients}\nbacklog_ms = {backlog_ms}"))
+    };
     assert_eq!(
-        action("net.partition", "shape = \"bridge\"\nclients = true").simpler(),
-        [action("net.partition", "shape = \"bridge\""), action("net.partition", "clients = true")]
+        partition("bridge", true, 7).simpler(),
+        [partition("bridge", true, 0), partition("bridge", false, 7), partition("symmetric", true, 7)]
     );
 }
 
@@ -39,7 +42,19 @@ fn describe_names_every_parameter_and_the_direction() {
         + &ActionKind::all_parameters()
             .into_iter()
             .filter(|key| {
-                !["rate", "loss", "speed", "shape", "clients", "store", "message", "direction"].contains(key)
+                ![
+                    "rate",
+                    "loss",
+                    "speed",
+                    "shape",
+                    "clients",
+                    "store",
+                    "message",
+                    "direction",
+                    "call",
+                    "failure",
+                ]
+                .contains(key)
             })
             .map(|key| format!("{key} = {}\n", if key == "lock_contenders" { "[1, 8]" } else { "[16, 99]" }))
             .collect::<String>();

@@ -60,7 +60,7 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
                 key: "clients",
                 about: "Also partition the target from the clients.",
             };
-            #[serde(default)]
+            #[serde(default, skip_serializing_if = "crate::schedule::is_zero")]
             backlog_ms: u64 = Parameter {
                 key: "backlog_ms",
                 about: "Unless it is 0, messages are kept as in TCP, and arrive in order up to this long after the partition has healed.",
@@ -70,6 +70,7 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
         },
         ends: Ends::ByUndo(Required),
         rules: Rules {
+            drawn: "backlog_ms = { choices = [0, 0, 200, 600] }",
             default_target: |ranges| matches!(ranges, Ranges::NetPartition { shape, .. } if *shape == [Shape::Ring]).then_some(All),
             random_targets: &[Leader, Minority, Random, Client],
             ..CONNECTIONS
@@ -117,7 +118,7 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
             loss: f64 @ 3 = Parameter { key: "loss", about: "The fraction of messages that is lost.", default: Setting::Fixed(0.0), ..RATE };
         },
         ends: Ends::ByUndo(Required),
-        rules: NAMED_LINKS,
+        rules: Rules { drawn: "latency_ms = [0, 100]\nloss = [0.0, 0.3]", ..NAMED_LINKS },
         impact: Impact::Targets,
         describe: |target, direction| format!(
             "the links among {target} take {latency_ms} ms longer, and lose {} of their messages{}", percent(loss), one_way(direction)
@@ -168,7 +169,7 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
     125: "net.refuse" NetRefuse {
         about: "reset and refuse the connections between the target and its leader, or one follower if the target leads",
         ends: Ends::ByUndo(Required),
-        rules: Rules { random_targets: &[Follower], is_opt_in: true, ..NODES },
+        rules: Rules { needs: &[Followers], random_targets: &[Follower], is_opt_in: true, ..NODES },
         impact: Impact::Links,
         describe: |target| format!("a firewall refuses connections between {target} and its leader, or else its first peer"),
     }
@@ -176,7 +177,7 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
         about: "hold the target's control messages until the config, ownership, leadership, membership or epoch that they describe has changed",
         parameters: { rate: f64 @ 3 = RATE; },
         ends: Ends::ByUndo(Required),
-        rules: Rules { random_targets: &[All, Leader, Random], is_opt_in: true, ..NODES },
+        rules: Rules { drawn: "duration_ms = [200, 1500]", random_targets: &[All, Leader, Random], is_opt_in: true, ..NODES },
         impact: Impact::Targets,
         describe: |target| format!("{} of the control messages to and from {target} are held until they are out of date", percent(rate)),
         simpler: [Action::NetStale { rate: 1.0 }],
@@ -198,7 +199,7 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
             };
         },
         ends: Ends::ByUndo(Required),
-        rules: Rules { random_targets: &[All, All, Leader], is_opt_in: true, ..NODES },
+        rules: Rules { needs: &[], drawn: "call = 'seen'\nduration_ms = [100, 1200]", random_targets: &[All, All, Leader], is_opt_in: true, ..NODES },
         impact: Impact::Targets,
         describe: |target| format!("{} to {target} {}", call.describe(), failure.describe()),
     }
@@ -280,7 +281,7 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
     10: "node.crash_all" NodeCrashAll {
         about: "simultaneous power loss on all nodes",
         ends: Ends::ByRestart(Optional),
-        rules: Rules { default_target: |_| Some(All), random_targets: &[All], ..NODES },
+        rules: Rules { drawn: "mean_interval_ms = [700, 2000]", default_target: |_| Some(All), random_targets: &[All], ..NODES },
         impact: Impact::Targets,
         describe: |target| format!("{target} loses power"),
     }
@@ -347,7 +348,7 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
     143: "disk.low" DiskLow {
         about: "lower the free disk space below the reserve, until the fault ends or the node restarts",
         ends: Ends::ByUndo(Required),
-        rules: Rules { random_targets: &[Random], is_opt_in: true, ..NODES },
+        rules: Rules { drawn: "duration_ms = [100, 1000]", random_targets: &[Random], is_opt_in: true, ..NODES },
         impact: Impact::ClientsPermanently,
         describe: |target| format!("the disk of {target} reaches its reserve"),
     }
@@ -368,7 +369,7 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
             };
         },
         ends: Ends::Immediately,
-        rules: Rules { random_targets: &[All, Random], is_opt_in: true, ..NODES },
+        rules: Rules { needs: &[Peers, LargeState], drawn: "reserve_bytes = 24000\nmean_interval_ms = 1500", random_targets: &[All, Random], is_opt_in: true, ..NODES },
         // A disk keeps its capacity, and whenever clients fill it, its node exits.
         impact: Impact::ClusterPermanently,
         describe: |target| format!(
@@ -391,7 +392,7 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
     50: "disk.read_error" DiskReadError {
         about: "fail one read of the state with an I/O error, on at most a minority of the disks",
         ends: Ends::ByUndo(Required),
-        rules: Rules { random_targets: &[Leader, Follower], is_opt_in: true, ..NODES },
+        rules: Rules { needs: &[Followers], random_targets: &[Leader, Follower], is_opt_in: true, ..NODES },
         // The node may discard its state at its next start.
         impact: Impact::TargetsPermanently,
         describe: |target| format!("the next read from the state of {target} fails"),
@@ -469,7 +470,7 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
             };
         },
         ends: Ends::WithFaultPhase,
-        rules: NODES,
+        rules: Rules { needs: &[Followers], ..NODES },
         impact: Impact::TargetsPermanently,
         describe: |target| match store {
             RotStore::Log => format!("a bit flips in the log of {target}"),
@@ -479,7 +480,7 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
     22: "disk.replaced" DiskReplaced {
         about: "power loss, then restart with an empty disk, on at most a minority of the nodes",
         ends: Ends::ByRestart(Optional),
-        rules: NODES,
+        rules: Rules { needs: &[Followers], ..NODES },
         impact: Impact::TargetsPermanently,
         describe: |target| format!("{target} loses power and restarts with an empty disk"),
     }

@@ -7,7 +7,8 @@
 //! - `parameters` (optional) declares the fields of the action as `name: type = definition`. The definition gives the scenario
 //!   key, description, allowed values and default. The key seeds the random choice of a value, unless `@ NUMBER` follows the type.
 //! - `ends` states how the action ends, which also determines whether it has a `duration_ms`.
-//! - `rules` gives its targets, its requirements on the cluster and the oracles that it brings.
+//! - `rules` gives its targets, its requirements on the cluster and the oracles that it brings. Its `needs` and `drawn` say how the
+//!   default campaign composes a run with it.
 //! - `impact` names the parties whose unavailability it excuses.
 //! - `invalidates` (optional) lists the resource oracles that cannot check a run with it.
 //! - `delays_by` (optional) names the parameter by which messages or writes are still late after its end.
@@ -27,6 +28,7 @@ use workloads::workloads;
 use super::calls::{CallFailure, CallKind};
 use super::decision::MessageKind;
 use super::entry::Duration::{Optional, Required};
+use super::entry::Need::{Followers, LargeState, LongTimeouts, Peers, Standby, With};
 use super::entry::Requirement::{FixedMembership, ShardGroups, SpareNodes, StandaloneGroup};
 use super::entry::{Catalogue, Ends, Hits, Impact, Rules, catalogue, percent, seconds};
 use super::values::{Direction, RotStore, Shape, Stores};
@@ -46,12 +48,17 @@ const NODES: Rules = Rules {
     default_target: |_| None,
     random_targets: &[Leader, Follower, Random, Minority],
     requires: &[],
+    needs: &[Peers],
+    drawn: "",
     is_opt_in: false,
     oracles: |_| &[],
     command: None,
 };
-const CLIENTS: Rules = Rules { hits: Hits::Clients, random_targets: &[Client], ..NODES };
+/// A fault that needs the rest of the group to take over.
+const MEMBERS: Rules = Rules { needs: &[Followers], ..NODES };
+const CLIENTS: Rules = Rules { hits: Hits::Clients, random_targets: &[Client], needs: &[], ..NODES };
 const API_CLIENTS: Rules = Rules {
+    drawn: "mean_interval_ms = 200",
     is_opt_in: true,
     oracles: |_| &[KV_MODEL, API_WRITE, API_READ, API_REFUSAL, API_STATUS],
     ..CLIENTS
@@ -60,20 +67,30 @@ const CONNECTIONS: Rules = Rules { hits: Hits::Parties, random_targets: &[Leader
 const MESSAGES: Rules =
     Rules { has_direction: true, random_targets: &[All, Leader, Random, Client], ..CONNECTIONS };
 const NAMED_LINKS: Rules =
-    Rules { has_direction: true, random_targets: &[Majority], is_opt_in: true, ..NODES };
-const ONE_MESSAGE: Rules = Rules { is_opt_in: true, ..MESSAGES };
+    Rules { has_direction: true, random_targets: &[Majority], is_opt_in: true, ..MEMBERS };
+const ONE_MESSAGE: Rules =
+    Rules { is_opt_in: true, drawn: "number = [1, 5]\nmean_interval_ms = [100, 400]", ..MESSAGES };
 const DEGRADATION: Rules = Rules {
     random_targets: &[Leader, Follower, Minority, Majority, All],
     requires: &[FixedMembership],
+    needs: &[Peers, LongTimeouts],
+    drawn: "latency_ms = { choices = [30, 100, 400, 700, 1200] }\nmean_interval_ms = 1500",
     is_opt_in: true,
     oracles: |_| &[AVAILABILITY_PROGRESS],
     ..NODES
 };
-const PLACEMENT: Rules =
-    Rules { default_target: |_| Some(Random), random_targets: &[Random], requires: &[ShardGroups], ..NODES };
+const PLACEMENT: Rules = Rules {
+    default_target: |_| Some(Random),
+    random_targets: &[Random],
+    requires: &[ShardGroups],
+    needs: &[],
+    drawn: "mean_interval_ms = [200, 700]",
+    ..NODES
+};
 const ADMIN: Rules = Rules { random_targets: &[Leader, Follower, Random], is_opt_in: true, ..NODES };
 /// An operation on the whole cluster, whose target has no meaning.
-const CLUSTER_WIDE: Rules = Rules { default_target: |_| Some(Random), random_targets: &[Random], ..ADMIN };
+const CLUSTER_WIDE: Rules =
+    Rules { default_target: |_| Some(Random), random_targets: &[Random], needs: &[], ..ADMIN };
 
 // Parameters that several faults share.
 

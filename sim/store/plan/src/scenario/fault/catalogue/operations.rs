@@ -4,7 +4,7 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
     23: "ops.transfer" OpsTransfer {
         about: "transfer leadership to the target; counted only if the target then leads",
         ends: Ends::Immediately,
-        rules: Rules { random_targets: &[Follower, Random], ..NODES },
+        rules: Rules { drawn: "mean_interval_ms = [100, 500]", random_targets: &[Follower, Random], ..NODES },
         // The oracles recognize it by the leader's inputs.
         impact: Impact::Nobody,
         describe: |target| format!("an operator requests a leadership transfer to {target}"),
@@ -12,7 +12,7 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
     30: "ops.members" OpsMembers {
         about: "change membership: add a spare node, remove a member, or do both in one step",
         ends: Ends::Immediately,
-        rules: Rules { requires: &[SpareNodes], ..NODES },
+        rules: Rules { needs: &[], drawn: "mean_interval_ms = [200, 600]", requires: &[SpareNodes], ..NODES },
         // The oracles recognize it by the leader's inputs.
         impact: Impact::Nobody,
         describe: |_| "an operator starts a membership change".to_owned(),
@@ -21,6 +21,7 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
         about: "add a group to the sharded store",
         ends: Ends::Immediately,
         rules: Rules {
+            needs: &[With(ActionKind::OpsLeave)],
             command: Some(|chooser| {
                 let joined = &chooser.placement.joined;
                 let others = (0..chooser.groups).map(places::group).filter(|group| !joined.contains(group));
@@ -65,6 +66,7 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
         about: "unpin a shard",
         ends: Ends::Immediately,
         rules: Rules {
+            needs: &[With(ActionKind::OpsMove)],
             command: Some(|chooser| {
                 let pinned = (0..).zip(&chooser.placement.shards).filter(|(_, (_, is_pinned))| *is_pinned);
                 let pinned: Vec<u64> = pinned.map(|(shard, _)| shard).collect();
@@ -79,6 +81,7 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
         about: "roll the shard placement back to an earlier config",
         ends: Ends::Immediately,
         rules: Rules {
+            needs: &[With(ActionKind::OpsMove)],
             command: Some(|chooser| {
                 chooser.draw.pick(&chooser.placement.earlier).map(|config| CommandKind::Rollback(*config))
             }),
@@ -107,7 +110,7 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
     42: "ops.drain" OpsDrain {
         about: "drain the node, so that it gives up leadership, and later return it to service",
         ends: Ends::ByUndo(Required),
-        rules: Rules { oracles: |_| &[ADMIN_DRAIN], ..ADMIN },
+        rules: Rules { drawn: "mean_interval_ms = [150, 500]", oracles: |_| &[ADMIN_DRAIN], ..ADMIN },
         impact: Impact::ClusterPermanently,
         invalidates: [RESOURCE_IDLE],
         describe: |target| format!("an operator drains {target}"),
@@ -115,7 +118,7 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
     43: "ops.settings" OpsSettings {
         about: "change a timeout or the log limit of the running node, to a valid or an invalid value",
         ends: Ends::ByUndo(Required),
-        rules: Rules { oracles: |_| &[ADMIN_SETTINGS], ..ADMIN },
+        rules: Rules { drawn: "mean_interval_ms = [100, 400]", oracles: |_| &[ADMIN_SETTINGS], ..ADMIN },
         impact: Impact::ClusterPermanently,
         invalidates: [RESOURCE_LOG, RESOURCE_IDLE],
         describe: |target| format!("an operator changes a setting of {target}"),
@@ -131,7 +134,7 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
     45: "ops.compare" OpsCompare {
         about: "start a consistency check of the replicas in the target's group",
         ends: Ends::Immediately,
-        rules: Rules { oracles: |_| &[ADMIN_COMPARE], ..ADMIN },
+        rules: Rules { needs: &[Followers], oracles: |_| &[ADMIN_COMPARE], ..ADMIN },
         impact: Impact::ClusterPermanently,
         invalidates: [RESOURCE_IDLE],
         describe: |target| format!("an operator asks {target} to compare the replicas"),
@@ -139,7 +142,7 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
     46: "ops.replace" OpsReplace {
         about: "empty the node's disk, declare it lost with `eraft member replace`, and restart the node",
         ends: Ends::ByRestart(Required),
-        rules: Rules { requires: &[FixedMembership], oracles: |_| &[ADMIN_CATCH_UP], ..ADMIN },
+        rules: Rules { needs: &[Followers], requires: &[FixedMembership], oracles: |_| &[ADMIN_CATCH_UP], ..ADMIN },
         impact: Impact::ClusterPermanently,
         invalidates: [RESOURCE_IDLE],
         describe: |target| format!("an operator replaces the disk of {target}"),
@@ -147,7 +150,7 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
     47: "ops.old_disk" OpsOldDisk {
         about: "copy the node's disk, and later restart the node on that older copy",
         ends: Ends::ByUndo(Required),
-        rules: Rules { requires: &[FixedMembership], oracles: |_| &[ADMIN_CATCH_UP], ..ADMIN },
+        rules: Rules { needs: &[Followers], requires: &[FixedMembership], oracles: |_| &[ADMIN_CATCH_UP], ..ADMIN },
         impact: Impact::ClusterPermanently,
         invalidates: [RESOURCE_IDLE],
         describe: |target| format!("the disk of {target} is copied, and later replaced with that copy"),
@@ -163,7 +166,7 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
     49: "ops.bad_start" OpsBadStart {
         about: "start an isolated node on a copy of the target's disk, with a wrong identity or a damaged file",
         ends: Ends::Immediately,
-        rules: Rules { requires: &[FixedMembership], oracles: |_| &[ADMIN_BAD_START], ..ADMIN },
+        rules: Rules { needs: &[], drawn: "mean_interval_ms = 1000", requires: &[FixedMembership], oracles: |_| &[ADMIN_BAD_START], ..ADMIN },
         // It starts separate nodes.
         impact: Impact::Nobody,
         describe: |target| format!("an isolated node is started on a defective copy of the disk of {target}"),
@@ -171,7 +174,7 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
     144: "ops.directories" OpsDirectories {
         about: "wipe, copy, restore and move the data directories of a separate cluster, in a random order",
         ends: Ends::Immediately,
-        rules: Rules { oracles: |_| &[ADMIN_DIRECTORIES], ..CLUSTER_WIDE },
+        rules: Rules { drawn: "mean_interval_ms = 2000", oracles: |_| &[ADMIN_DIRECTORIES], ..CLUSTER_WIDE },
         // It starts separate nodes.
         impact: Impact::Nobody,
         describe: |_| "an operator wipes, copies, restores and moves the data directories of a separate cluster".to_owned(),
@@ -179,7 +182,7 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
     181: "ops.restore_group" OpsRestoreGroup {
         about: "restore whole groups of a separate sharded cluster from disk snapshots, during moves and outages",
         ends: Ends::Immediately,
-        rules: Rules { oracles: |_| &[ADMIN_DIRECTORIES], ..CLUSTER_WIDE },
+        rules: Rules { drawn: "mean_interval_ms = 2000", oracles: |_| &[ADMIN_DIRECTORIES], ..CLUSTER_WIDE },
         // It starts separate nodes.
         impact: Impact::Nobody,
         describe: |_| "an operator restores whole groups of a separate cluster from disk snapshots".to_owned(),
@@ -188,6 +191,8 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
         about: "start one of two autoscalers or a rebalancer, or kill and restart it, under a load that rises and falls; all groups but the first are standby",
         ends: Ends::Immediately,
         rules: Rules {
+            needs: &[Standby],
+            drawn: "mean_interval_ms = 1200",
             requires: &[ShardGroups, FixedMembership],
             oracles: |_| &[ADMIN_AUTOSCALE, ADMIN_LOAD],
             ..CLUSTER_WIDE
@@ -200,7 +205,7 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
     140: "ops.stall" OpsStall {
         about: "pause the autoscalers, the rebalancer, backups, drains and member replacements between their checks and their actions",
         ends: Ends::ByUndo(Required),
-        rules: CLUSTER_WIDE,
+        rules: Rules { needs: &[With(ActionKind::OpsBackup)], ..CLUSTER_WIDE },
         impact: Impact::Nobody,
         describe: |_| "the operator's tools pause between their checks and their actions".to_owned(),
     }
@@ -214,14 +219,14 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
     33: "ops.no_mount" OpsNoMount {
         about: "restart the node on an empty directory, as if its disk were not mounted, and later on its own data",
         ends: Ends::ByUndo(Required),
-        rules: Rules { requires: &[FixedMembership], ..NODES },
+        rules: Rules { needs: &[Followers], requires: &[FixedMembership], ..NODES },
         impact: Impact::ClusterPermanently,
         describe: |target| format!("{target} is restarted on an empty directory, as if its disk were not mounted"),
     }
     34: "ops.other_group" OpsOtherGroup {
         about: "reassign the node's machine to another group with the same name while its own group still lists it",
         ends: Ends::ByUndo(Required),
-        rules: Rules { requires: &[StandaloneGroup], ..NODES },
+        rules: Rules { drawn: "duration_ms = [850, 1200]", requires: &[StandaloneGroup], ..NODES },
         impact: Impact::ClusterPermanently,
         describe: |target| format!("{target} is reassigned to another group with the same name"),
     }
@@ -229,6 +234,7 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
         about: "the target's group is recovered from one member, and its old members return later; once in a run at most",
         ends: Ends::ByRestart(Required),
         rules: Rules {
+            needs: &[Followers],
             requires: &[FixedMembership],
             is_opt_in: true,
             oracles: |cluster| match cluster.groups {
@@ -243,7 +249,7 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
     36: "ops.other_cluster" OpsOtherCluster {
         about: "the node's address is reused by another cluster with the same name, which adds a member or is recovered",
         ends: Ends::ByUndo(Required),
-        rules: Rules { requires: &[FixedMembership], is_opt_in: true, oracles: |_| &[FENCING_FOREIGN], ..NODES },
+        rules: Rules { drawn: "duration_ms = [420, 800]", requires: &[FixedMembership], is_opt_in: true, oracles: |_| &[FENCING_FOREIGN], ..NODES },
         impact: Impact::ClusterPermanently,
         describe: |target| format!("the address of {target} is reused by another cluster"),
     }

@@ -4,8 +4,10 @@ macro_rules! workloads { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $ne
     142: "client.idle" ClientIdle {
         about: "start a further client that reads after a long pause, or over a slow link",
         ends: Ends::Immediately,
-        rules: CLUSTER_WIDE,
+        rules: Rules { drawn: "mean_interval_ms = [200, 600]", ..CLUSTER_WIDE },
+        // It also writes through each node's gateway, which keeps its session.
         impact: Impact::Nobody,
+        invalidates: [RESOURCE_IDLE],
         describe: |_| "a further client connects, and reads later".to_owned(),
     }
     37: "client.gateway" ClientGateway {
@@ -20,6 +22,7 @@ macro_rules! workloads { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $ne
         },
         ends: Ends::Immediately,
         rules: Rules {
+            drawn: "mean_interval_ms = 200",
             is_opt_in: true,
             oracles: |_| &[GATEWAY_ERROR_CODE, GATEWAY_IDEMPOTENCY, GATEWAY_WATCH_ORDER, GATEWAY_WATCH_LIVENESS],
             ..CLIENTS
@@ -64,7 +67,7 @@ macro_rules! workloads { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $ne
             };
         },
         ends: Ends::Immediately,
-        rules: API_CLIENTS,
+        rules: Rules { drawn: "mean_interval_ms = 200\nkey_bytes_max = [8, 20]\nvalue_bytes_max = [16, 64]\nsession_window = { choices = [1, 2, 64] }", ..API_CLIENTS },
         // These clients misuse sessions on purpose, and kv.model checks those instead.
         impact: Impact::ClientsPermanently,
         invalidates: [RESOURCE_SESSIONS, RESOURCE_IDLE],
@@ -103,7 +106,7 @@ macro_rules! workloads { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $ne
             };
         },
         ends: Ends::Immediately,
-        rules: Rules { is_opt_in: true, oracles: |_| &[TXN_SERIALIZABLE, TXN_LOCKS_END, LEASE_NOT_EARLY, LEASE_EXPIRES, WATCH_EVENTS, VERSION_RISES], ..CLIENTS },
+        rules: Rules { drawn: "mean_interval_ms = 300\nevents_max = { choices = [0, 2, 16] }", is_opt_in: true, oracles: |_| &[TXN_SERIALIZABLE, TXN_LOCKS_END, LEASE_NOT_EARLY, LEASE_EXPIRES, WATCH_EVENTS, VERSION_RISES], ..CLIENTS },
         // These clients keep their connections and long polls.
         impact: Impact::Nobody,
         invalidates: [RESOURCE_IDLE],
