@@ -78,6 +78,7 @@ const SITUATIONS: &[(&str, &str)] = &[
     ("backup.deadline_dropped", "overlap"),
     ("fencing.check_fails_open", "overlap"),
     ("snapshot.log_not_kept", "../dense/snapshots"),
+    ("snapshot.restart_missed", "../regressions/follower_restarts_before_its_leader_waits"),
     ("async.no_backoff", "../dense/raft"),
     ("room.followers_ignored", "../dense/capacity"),
     ("room.snapshot_unchecked", "../dense/small_disks"),

@@ -242,6 +242,9 @@ catalogue! {
     SnapshotLogNotKept = "snapshot"."log_not_kept", caught by "driver.premises" at [Simulation],
         "A leader compacts the entries that follow a snapshot while it sends that snapshot.",
         seen in "no public report known";
+    SnapshotRestartMissed = "snapshot"."restart_missed", caught by "sim.liveness" at [Simulation],
+        "A leader misses that a follower has restarted between the last chunk of a snapshot and the wait for its confirmation.",
+        seen in "this project: the follower stayed behind for a minute";
     SnapshotLogNeverCompacted = "snapshot"."log_never_compacted", caught by "resource.log" at [Simulation],
         "A node does not compact its log when the log exceeds its size limit.",
         seen in "no public report known";

@@ -104,6 +104,7 @@ impl SnapshotSender {
             load: self.load.clone(),
             membership_state: peers.membership_state().clone(),
             reopened: reopened.clone(),
+            mutants: context.mutants,
         };
         let stream: BoxFuture<Result<bool, SendError>> = Box::pin(snapshots::send(
             sending,

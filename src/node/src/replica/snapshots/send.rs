@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use prost::Message as _;
+use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, mpsc};
 
 use super::super::identity::Identity;
@@ -19,6 +20,7 @@ use crate::replica::membership::membership_state::MembershipState;
 use crate::replica::stores::state::Snapshot;
 use eraft_base::errors::ErrorCode;
 use eraft_base::limits::Limit;
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{NodeId, Term};
 use eraft_env::LinkExt as _;
 use eraft_env::buggify::{Buggify, Point};
@@ -61,6 +63,7 @@ pub(in crate::replica) struct Sending {
     pub membership_state: Arc<MembershipState>,
     /// Notified when the receiver reopens its stream to this node, which may mean that its process restarted.
     pub reopened: Arc<Notify>,
+    pub mutants: Mutants,
 }
 
 impl From<String> for SendError {
@@ -110,7 +113,7 @@ pub(in crate::replica) async fn send(
 
     let offer = pb::SnapshotOffer { term: sending.term.0, state: Some(sending.snapshot.summary.record()) };
     stream.send(Content::Offer(offer), &sending.reopened).await?;
-    let wanted = match stream.answer_unless_restarted(silence, &sending.reopened).await? {
+    let wanted = match stream.answer_unless_restarted(silence, sending.reopened.notified()).await? {
         Answer::Wanted(wanted) => wanted,
         Answer::Result(result)
             if ErrorCode::from_message(&result.reason) == Some(ErrorCode::SnapshotInProgress) =>
@@ -121,6 +124,8 @@ pub(in crate::replica) async fn send(
     };
     let pairs = sending.snapshot.summary.content.keys;
     let mut throttle = Throttle::new(sending.load.clone(), pairs.saturating_sub(wanted.pairs));
+    // A restarted receiver resets the stream when a frame arrives, so only a reconnection after the last frame needs to be noticed.
+    let mut reopened = sending.reopened.notified();
     for content in contents(&sending, &options, &buggify, wanted) {
         let content = content?;
         if buggify.forces(Point::AbandonedSnapshot) {
@@ -138,6 +143,7 @@ pub(in crate::replica) async fn send(
         if !stream.send(content, &sending.reopened).await? {
             break; // the receiver has answered already
         }
+        reopened = sending.reopened.notified();
         sending.travelled.sent_bytes.fetch_add(bytes, Ordering::Relaxed);
         park!(buggify, ParkSnapshotChunkSent);
         let pause = throttle.sent(bytes, pairs_left, || stream.clock.now());
@@ -149,7 +155,8 @@ pub(in crate::replica) async fn send(
         }
     }
     stream.frames = None;
-    match stream.answer_unless_restarted(silence * INSTALL_SILENCES, &sending.reopened).await? {
+    let reopened = mutate!(sending.mutants, reopened, SnapshotRestartMissed => sending.reopened.notified());
+    match stream.answer_unless_restarted(silence * INSTALL_SILENCES, reopened).await? {
         Answer::Result(result) => Ok(stream.ended(&result)),
         Answer::Wanted(_) => Err(format!("protocol error: {to} sent a second resume position").into()),
     }
@@ -172,13 +179,13 @@ impl Stream {
     async fn answer_unless_restarted(
         &mut self,
         silence: Duration,
-        reopened: &Notify,
+        reopened: Notified<'_>,
     ) -> Result<Answer, String> {
         let to = self.to;
         tokio::select! {
             biased;
             answer = self.answer(silence) => answer,
-            () = reopened.notified() => Err(format!("{to} reconnected before confirming the snapshot and may have restarted")),
+            () = reopened => Err(format!("{to} reconnected before confirming the snapshot and may have restarted")),
         }
     }
 
