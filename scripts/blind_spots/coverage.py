@@ -99,7 +99,7 @@ def jobs_of(scale: float, models: list[str]) -> list[Job]:
         fixed = ["core", "--machine", machine, "--seconds", str(HANG_SECONDS)]
         return Job(lambda first, count: [*fixed, "--seed", str(first), "--seeds-max", str(count)], SCHEDULER_SECONDS * scale)
 
-    swarm = sorted([*ROOT.glob("scenarios/dense/*.toml"), *ROOT.glob("scenarios/swarm/*.toml")])
+    swarm = sorted([ROOT / "scenarios/composed.toml", *ROOT.glob("scenarios/dense/*.toml"), *ROOT.glob("scenarios/swarm/*.toml")])
     others = sorted(set(ROOT.glob("scenarios/*/*.toml")) - set(swarm))
     return [
         *(fuzz(scenario, SWARM_SECONDS * scale / len(swarm)) for scenario in swarm),

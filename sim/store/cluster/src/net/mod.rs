@@ -43,6 +43,7 @@ mod decisions;
 mod ends;
 mod event;
 mod holds;
+mod outage;
 mod state;
 mod traffic;
 mod wire;
@@ -75,7 +76,8 @@ use eraft_sim_plan::scene::Stage;
 
 use ends::{Inbound, Outbound};
 use event::name;
-use state::{Cut, Death, State};
+use outage::Cut;
+use state::{Death, State};
 use traffic::Reach;
 
 /// The network of one run. Clones share it.

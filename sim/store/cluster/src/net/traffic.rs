@@ -15,7 +15,8 @@ use eraft_sim_plan::scenario::fault::{CallFailure, Effect};
 
 use super::config::LinkConfig;
 use super::event::{Outcome, name};
-use super::state::{Death, State, drop_all, is_orphaned};
+use super::outage::is_orphaned;
+use super::state::{Death, State, drop_all};
 use super::wire::{Break, BreakKind, Flying, Wire};
 use super::wires::WireId;
 

@@ -19,18 +19,6 @@ use crate::timing::Alarm;
 /// the socket buffer were full.
 pub const IN_FLIGHT_FRAMES_MAX: usize = 64;
 
-/// Linux's shortest retransmission timeout, `TCP_RTO_MIN`.
-const RETRANSMISSION_MIN: Duration = Duration::from_millis(200);
-
-/// The time from `now` to the next retransmission of data that was first sent at `since`. Each timeout is twice the last.
-pub(super) fn until_retransmission(since: Duration, now: Duration) -> Duration {
-    let mut next = RETRANSMISSION_MIN;
-    while since + next < now {
-        next = 2 * next + RETRANSMISSION_MIN;
-    }
-    since + next - now
-}
-
 /// An in-flight message.
 #[derive(Debug)]
 pub(super) struct Flying {

@@ -214,7 +214,9 @@ impl Scenario {
 fn read_settings(root: &Section<'_>) -> Result<(File, Vec<Step>), Invalid> {
     nodes::check_is_table(root)?;
     let mut file: File = root.read(Others::Keys(&[]))?;
-    if let Some(key) = ["random_faults", "steps"].into_iter().find(|key| file.compose && root.has(key)) {
+    if let Some(key) =
+        ["faults", "random_faults", "steps"].into_iter().find(|key| file.compose && root.has(key))
+    {
         return Err(root.error(key, "a composed scenario draws its own actions; remove this or `compose`"));
     }
     consistency::check_cluster(&file.cluster)?;

@@ -67,8 +67,11 @@ fn written_settings_take_precedence_and_stay_in_the_command() {
 
 #[test]
 fn composed_scenario_cannot_choose_its_own_faults_or_steps() {
-    for (key, own) in [("random_faults", "[random_faults]"), ("steps", "steps = [{ do = 'sleep', ms = 5 }]")]
-    {
+    for (key, own) in [
+        ("faults", "faults = []"),
+        ("random_faults", "[random_faults]"),
+        ("steps", "steps = [{ do = 'sleep', ms = 5 }]"),
+    ] {
         let error = Scenario::parse("s.toml", &format!("{WRITTEN}{own}")).unwrap_err();
         assert_eq!((error.line, &error.key[..]), (2, key), "{error}");
     }
@@ -76,10 +79,10 @@ fn composed_scenario_cannot_choose_its_own_faults_or_steps() {
 
 #[test]
 fn settings_that_fit_no_composed_run_are_refused() {
-    let text = "compose = true\n[[faults]]\nat_ms = 9000\naction = 'node.restart'";
+    let text = "compose = true\nphases.measure_from_ms = 9000";
     let error = Scenario::parse("s.toml", text).unwrap_err();
     assert!(
-        error.key == "compose" && error.message.contains("faults[0].at_ms: 9000 ms is too late"),
+        error.key == "compose" && error.message.contains("phases.measure_from_ms: is too late"),
         "{error}"
     );
 }

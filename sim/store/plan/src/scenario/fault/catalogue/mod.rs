@@ -54,8 +54,6 @@ const NODES: Rules = Rules {
     oracles: |_| &[],
     command: None,
 };
-/// A fault that needs the rest of the group to take over.
-const MEMBERS: Rules = Rules { needs: &[Followers], ..NODES };
 const CLIENTS: Rules = Rules { hits: Hits::Clients, random_targets: &[Client], needs: &[], ..NODES };
 const API_CLIENTS: Rules = Rules {
     drawn: "mean_interval_ms = 200",
@@ -67,7 +65,7 @@ const CONNECTIONS: Rules = Rules { hits: Hits::Parties, random_targets: &[Leader
 const MESSAGES: Rules =
     Rules { has_direction: true, random_targets: &[All, Leader, Random, Client], ..CONNECTIONS };
 const NAMED_LINKS: Rules =
-    Rules { has_direction: true, random_targets: &[Majority], is_opt_in: true, ..MEMBERS };
+    Rules { has_direction: true, random_targets: &[Majority], needs: &[Followers], is_opt_in: true, ..NODES };
 const ONE_MESSAGE: Rules =
     Rules { is_opt_in: true, drawn: "number = [1, 5]\nmean_interval_ms = [100, 400]", ..MESSAGES };
 const DEGRADATION: Rules = Rules {
