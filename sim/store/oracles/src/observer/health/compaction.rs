@@ -22,6 +22,10 @@ const EXCESSIVE_FLUSHES_MAX: u32 = 3;
 /// A log with this many entries is compacted in several batches, and may be truncated between them.
 const BATCH_ENTRIES: u64 = 2_048;
 
+/// The evidence for a compaction that has left no applied entry.
+const ALL_APPLIED: &str = "It has deleted all applied entries, as a node does before it replaces its state. Look for a consistency \
+                           check that has wrongly found a difference.";
+
 /// The log of one node.
 #[derive(Debug, Default)]
 struct Watched {
@@ -111,12 +115,13 @@ impl Compaction {
             && !may_delete_more
             && log.bytes() + watched.largest_entry <= bytes_max / 2
         {
-            return Err(statement!(
+            let message = statement!(
                 "compacted its log to {actual} bytes, but must retain about {expected}, half of its size \
                  limit",
                 actual = log.bytes(),
                 expected = bytes_max / 2
-            ));
+            );
+            return Err(message.evidence((base == usage.flushed).then(|| ALL_APPLIED.to_owned())));
         }
         if watched.is_batched && deleted > 0 {
             watched.excessive_flushes = 0;
@@ -201,12 +206,10 @@ mod tests {
         log.compact(Index(15));
         assert_eq!(compaction.stepped(NodeId(1), true, &[], &log, &usage), Ok(()));
         log.compact(Index(16));
-        assert!(
-            compaction
-                .stepped(NodeId(1), true, &[], &log, &usage)
-                .unwrap_err()
-                .text()
-                .contains("to 400 bytes")
-        );
+        let error = compaction.stepped(NodeId(1), true, &[], &log, &usage).unwrap_err();
+        assert!(error.text().contains("to 400 bytes") && error.diagnosis().evidence.is_empty());
+        log.compact(Index(20));
+        let error = compaction.stepped(NodeId(1), true, &[], &log, &usage).unwrap_err();
+        assert_eq!(error.diagnosis().evidence, [ALL_APPLIED]);
     }
 }
