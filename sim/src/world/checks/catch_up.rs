@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use eraft_base::types::{Index, NodeId};
 use eraft_sim_cluster::world::World;
-use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::oracles::SIM_LIVENESS;
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
 
-use super::{Checks, Healed};
+use super::{Checks, Healed, follows_its_group};
 
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
@@ -27,12 +26,8 @@ async fn caught_up(world: &World, healthy: &[NodeId], index: Index) {
     let within_ms = world.plan.configuration.phases.settle_ms;
     let deadline = world.time.elapsed() + Duration::from_millis(within_ms);
     loop {
-        let is_voter =
-            |node: NodeId| world.watcher.voters(Place::of(node)).is_none_or(|voters| voters.contains(&node));
         let mut views = world.watcher.views();
-        views.retain(|node, _| {
-            healthy.contains(node) && is_voter(*node) && !world.may_have_retired_disk(*node)
-        });
+        views.retain(|node, _| healthy.contains(node) && follows_its_group(world, *node));
         let Some((node, view)) =
             views.into_iter().find(|(_, view)| view.leader.is_some() && view.applied < index)
         else {

@@ -10,6 +10,7 @@ mod stored;
 use eraft_base::types::{Index, NodeId};
 use eraft_sim_cluster::world::World;
 use eraft_sim_oracles::observer::applies_to;
+use eraft_sim_plan::scenario::places::Place;
 use eraft_sim_pure::oracles::{KV_REPLICAS_EQUAL, RESOURCE_DISK, RESOURCE_IDLE, SHARD_NO_LEAK, SIM_LIVENESS};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -36,6 +37,13 @@ const INSPECTIONS: &[(&str, Inspection)] = &[
 
 fn all_nodes(groups: &[Healed]) -> Vec<NodeId> {
     groups.iter().flat_map(|group| &group.nodes).copied().collect()
+}
+
+/// Whether `node` must keep up with its group. A node that has left it keeps its old data, and so does a disk that was
+/// retired while it was not mounted.
+fn follows_its_group(world: &World, node: NodeId) -> bool {
+    let is_voter = world.watcher.voters(Place::of(node)).is_none_or(|voters| voters.contains(&node));
+    is_voter && !world.may_have_retired_disk(node)
 }
 
 /// Runs these oracles.

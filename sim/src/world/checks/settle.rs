@@ -15,7 +15,7 @@ use eraft_sim_pure::oracles::shards::{DataKey, Known, is_here};
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
 
-use super::Checks;
+use super::{Checks, follows_its_group};
 
 /// The time between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
@@ -59,11 +59,7 @@ impl Checks<'_> {
     /// Checks that the stores of the `healthy` nodes hold the data of their groups' shards and no other.
     pub(super) async fn check_no_leak(&self, mut healthy: Vec<NodeId>) {
         let world = self.world;
-        // A node that has left its group keeps its data, so it is not checked.
-        healthy
-            .retain(|node| world.watcher.voters(Place::of(*node)).is_none_or(|voters| voters.contains(node)));
-        // Neither is one whose disk was retired while it was not mounted.
-        healthy.retain(|node| !world.may_have_retired_disk(*node));
+        healthy.retain(|node| follows_its_group(world, *node));
         if let Err(why) = self.clean(&healthy).await {
             world.watcher.report(wording::violation(SHARD_NO_LEAK, why));
         }

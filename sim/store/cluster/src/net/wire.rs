@@ -135,7 +135,7 @@ pub(super) struct Wire {
     pub(super) cut: bool,
     /// While the cut keeps its messages, the longest pause between two retransmissions.
     pub(super) held: Option<Duration>,
-    /// When it sent the first message that a cut or a host without power has left unacknowledged.
+    /// When it sent the first message that a host without power has left unacknowledged.
     pub(super) unacknowledged_since: Option<Duration>,
     /// Whether the sender waits for room.
     pub(super) blocked: bool,

@@ -317,11 +317,6 @@ impl Shards {
         Ok(())
     }
 
-    /// Forgets a group that has lost its disks and starts again with an empty log.
-    pub fn forget(&mut self, group: GroupId) {
-        self.groups.remove(&group);
-    }
-
     /// Notes that `group` has lost its disks during `config`, and will replay the configs up to that one without data.
     pub fn lose(&mut self, group: GroupId, config: ConfigNum) {
         let known = self.groups.remove(&group).unwrap_or_default();

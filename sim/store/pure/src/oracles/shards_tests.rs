@@ -279,9 +279,9 @@ fn config_order_lets_a_lost_group_skip_only_a_membership_that_it_had_finished() 
         known.adopted = ConfigNum(3);
         known.tenures.extend((!had_handed_over).then(|| (SHARD, vec![taken(here(1))])));
         if is_lost {
-            world.shards.lose(FROM, ConfigNum(3))
+            world.shards.lose(FROM, ConfigNum(3));
         } else {
-            world.shards.forget(FROM)
+            world.shards.groups.remove(&FROM);
         }
         let adopt =
             pb::Adopt { config: config_of(&world.kept, 3).encode_to_vec().into(), ..pb::Adopt::default() };
