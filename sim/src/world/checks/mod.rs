@@ -27,10 +27,14 @@ pub(super) struct Healed {
 type Inspection = for<'a> fn(&'a Checks<'a>, &'a [Healed]) -> BoxFuture<'a, ()>;
 
 /// The inspections of the cluster after its clients have finished, in order, each with its oracle.
-const INSPECTIONS: &[(&str, Inspection)] = &[
+pub(super) const INSPECTIONS: &[(&str, Inspection)] = &[
     (SHARD_NO_LEAK, |checks, groups| checks.check_no_leak(all_nodes(groups)).boxed()),
     (SIM_LIVENESS, |checks, groups| checks.check_caught_up(groups).boxed()),
     (RESOURCE_IDLE, |checks, groups| async { checks.check_idle(&all_nodes(groups)).await }.boxed()),
+];
+
+/// The inspections of the disks. They come last, so that they also see what the idle client's last call has stored.
+pub(super) const DISK_INSPECTIONS: &[(&str, Inspection)] = &[
     (KV_REPLICAS_EQUAL, |checks, _| async { checks.check_stored_states() }.boxed()),
     (RESOURCE_DISK, |checks, _| async { checks.check_disk_usage() }.boxed()),
 ];
@@ -52,10 +56,10 @@ pub(super) struct Checks<'a> {
 }
 
 impl Checks<'_> {
-    /// Runs the inspections whose oracles apply to the run.
-    pub(super) async fn inspect(&self, groups: &[Healed]) {
+    /// Runs those of `inspections` whose oracles apply to the run.
+    pub(super) async fn inspect(&self, inspections: &[(&str, Inspection)], groups: &[Healed]) {
         let plan = &self.world.plan;
-        for (oracle, inspection) in INSPECTIONS {
+        for (oracle, inspection) in inspections {
             if plan.checks(oracle) && applies_to(plan, oracle) {
                 inspection(self, groups).await;
             }
