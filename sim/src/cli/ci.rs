@@ -31,9 +31,12 @@ pub(super) fn junit(
         suite.add_check("not run", Some("the campaign ended before this layer's first seed"));
         suites.push(suite);
     }
-    for message in statistics.unfinished_layers() {
-        let mut suite = Suite::new("schedulers");
-        suite.add_error("a schedule finishes", "undecided", &message);
+    if let Some(left @ 1..) = summary.planned.map(|planned| planned.saturating_sub(summary.runs)) {
+        let mut suite = Suite::new("seeds");
+        suite.add_check(
+            &format!("{} not made", count(left, "run")),
+            Some("the campaign ended before its last seed"),
+        );
         suites.push(suite);
     }
     if let Some(options) = statistics.options() {
@@ -41,18 +44,49 @@ pub(super) fn junit(
         suite.add_check("default oracles and settings", Some(&format!("the campaign ran with {options}")));
         suites.push(suite);
     }
-    if summary.runs == 0 && !summary.is_interrupted {
-        let mut suite = Suite::new("campaign");
-        suite.add_error("a seed runs", "vacuous", NO_RUNS);
-        suites.push(suite);
-    }
-    if summary.is_interrupted {
-        let mut suite = Suite::new("campaign");
-        let message = format!("not through: {} runs were made", summary.runs_of_planned());
-        suite.add_error("through", "interrupted", &message);
+    for Gap { suite, case, kind, message } in gaps(summary, statistics) {
+        let mut suite = Suite::new(suite);
+        suite.add_error(case, kind, &message);
         suites.push(suite);
     }
     ci::junit(path, "eraft-sim fuzz", suites)
+}
+
+/// A reason why a campaign does not pass, other than a finding or a vacuous scenario.
+struct Gap {
+    suite: &'static str,
+    case: &'static str,
+    kind: &'static str,
+    message: String,
+}
+
+fn gaps(summary: &Summary, statistics: &Statistics) -> Vec<Gap> {
+    let undecided =
+        |message| Gap { suite: "schedulers", case: "a schedule finishes", kind: "undecided", message };
+    let mut gaps = Vec::from_iter(statistics.unfinished_layers().into_iter().map(undecided));
+    if summary.is_interrupted {
+        let message = format!("not through: {} runs were made", summary.runs_of_planned());
+        gaps.push(Gap { suite: "campaign", case: "through", kind: "interrupted", message });
+    } else if summary.runs == 0 {
+        gaps.push(Gap {
+            suite: "campaign",
+            case: "a seed runs",
+            kind: "vacuous",
+            message: NO_RUNS.to_owned(),
+        });
+    }
+    gaps
+}
+
+/// Prints a GitHub annotation for each reason besides the findings why a campaign does not pass.
+pub(super) fn github_gaps(
+    out: &mut impl Write,
+    summary: &Summary,
+    statistics: &Statistics,
+) -> Result<(), Failure> {
+    let vacuous = summary.vacuous.iter().map(|message| ("vacuous", message.clone()));
+    let mut all = gaps(summary, statistics).into_iter().map(|gap| (gap.kind, gap.message)).chain(vacuous);
+    all.try_for_each(|(kind, message)| ci::error(out, &format!("campaign {kind}"), &message))
 }
 
 fn suite(scenario: &str, lines: &[&Line], summary: &Summary) -> Suite {
@@ -168,6 +202,28 @@ mod tests {
         let text = std::fs::read_to_string(path).unwrap();
         assert!(text.contains(r#"tests="1" skipped="0" errors="0" failures="1" time="1.000""#), "{text}");
         assert!(text.contains("2 runs have failed in this way") && !text.contains("seeds pass"), "{text}");
+    }
+
+    #[test]
+    fn reports_name_the_runs_that_a_campaign_has_not_made() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("junit.xml");
+        let reports = |planned, is_interrupted| {
+            let (summary, mut out) =
+                (Summary { runs: 1, planned, is_interrupted, ..Summary::default() }, Vec::new());
+            junit(&path, &[run(1, None)], &summary, &Statistics::default()).unwrap();
+            github_gaps(&mut out, &summary, &Statistics::default()).unwrap();
+            (
+                std::fs::read_to_string(&path).unwrap().contains("4 runs not made"),
+                String::from_utf8(out).unwrap(),
+            )
+        };
+        assert_eq!(reports(Some(1), false), (false, String::new()));
+        assert_eq!(reports(Some(5), false), (true, String::new()));
+        assert_eq!(
+            reports(Some(5), true).1,
+            "::error title=campaign interrupted::not through: 1 of 5 runs were made\n"
+        );
     }
 
     #[test]

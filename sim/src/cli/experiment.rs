@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use eraft_sim_plan::scenario::Exported;
 use eraft_sim_schedulers::checks::Premises;
-use eraft_testbed_core::files::write_text;
+use eraft_testbed_core::files::{create_directory, write_text};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Failure;
+use super::output::{self, Stream};
 use super::overrides::Overrides;
-use crate::artifact::any::AnyArtifact;
+use crate::artifact::any::{AnyArtifact, StepArtifact};
 
 /// The value of `--mutant` that stands for the correct code.
 const NO_MUTANT: &str = "none";
@@ -45,6 +46,32 @@ impl Experiment {
         words.map(|word| format!(" {word}")).collect::<String>() + &self.premises.scope().flags()
     }
 
+    /// Keeps the artifact of the changed run from replacing the original, or that of another experiment.
+    fn suffix(&self) -> String {
+        format!("_changed_{:04x}", xxh3_64(self.flags().as_bytes()) as u16)
+    }
+
+    /// Writes an artifact if the `changed` steps of the one at `path` fail.
+    pub fn keep(&self, path: &Path, changed: &StepArtifact) -> Result<(), Failure> {
+        let mutants = eraft_sim_schedulers::replay::mutants_of(path, changed)?;
+        let steps = changed.counterexample.clone();
+        let Some((artifact, _)) = StepArtifact::new(steps, changed.seed, changed.mutant.clone(), mutants)
+        else {
+            return Ok(());
+        };
+        let file = self.out.join(format!(
+            "{}{}.json",
+            path.file_stem().unwrap_or_default().display(),
+            self.suffix()
+        ));
+        create_directory(&self.out)?;
+        artifact.write(&file)?;
+        output::line(
+            &mut Stream(std::io::stderr()),
+            format!("eraft-sim: the changed run's artifact is {}", file.display()),
+        )
+    }
+
     /// Reads the artifact at `path`, and makes the changes. Its verdict stays the recorded one.
     pub fn read(&self, path: &Path) -> Result<AnyArtifact, Failure> {
         let refused = |why: String| Failure::usage(format!("{}: {why}", path.display()));
@@ -77,8 +104,7 @@ impl Experiment {
                     artifact.hits.retain(|hit| faults.iter().any(|fault| fault.id == hit.fault));
                 }
                 if self.changes_run() && self.scenario.is_none() {
-                    // The artifact of the new run must replace neither this one nor that of another experiment.
-                    artifact.scenario += &format!("_changed_{:04x}", xxh3_64(self.flags().as_bytes()) as u16);
+                    artifact.scenario += &self.suffix();
                 }
                 artifact.scope = artifact.scope.and(scope);
                 artifact.plan.configuration.checks.retain(|id| scope.includes(id));

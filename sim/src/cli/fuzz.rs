@@ -24,7 +24,7 @@ use super::summary::{self, Statistics};
 use super::{Failure, check_mutant};
 use crate::artifact::{file_word, scenario_words, shell_word};
 use crate::fuzz::{
-    Build, Campaign, Head, Line, ResultsError, Run, Source, Summary, Writer, fuzz, is_written, layers,
+    self, Build, Campaign, Head, Line, ResultsError, Run, Source, Summary, Writer, is_written, layers,
     results, summarise,
 };
 use crate::runner::{self, Simulate};
@@ -95,7 +95,7 @@ pub(super) struct Ci {
     /// Write the summary as JSON: counts, and the protocol states and pairs of faults that no run reached.
     #[arg(long, value_name = "FILE", env = "ERAFT_SUMMARY")]
     summary: Option<PathBuf>,
-    /// Print a GitHub Actions annotation to standard error for each finding.
+    /// Print a GitHub Actions annotation to standard error for each finding, and for what the campaign could not decide.
     #[arg(long, env = "ERAFT_GITHUB")]
     github: bool,
     /// List every counter, unreached state and pair of faults in the summary.
@@ -129,6 +129,7 @@ impl Ci {
             for finding in &summary.findings.findings {
                 ci::github(&mut Stream(std::io::stderr()), finding)?;
             }
+            ci::github_gaps(&mut Stream(std::io::stderr()), summary, statistics)?;
         }
         if let Some(path) = &self.summary {
             ci::summary(path, &statistics.with(summary))?;
@@ -278,7 +279,7 @@ pub(super) fn execute(
     out: &mut impl Write,
 ) -> Result<u8, Failure> {
     arguments.ci.prepare()?;
-    let (campaign, head) = arguments.campaign()?;
+    let (mut campaign, head) = arguments.campaign()?;
     let output = Output::or_default(arguments.output);
     super::end_on_interrupt(&campaign.stop)?;
     if arguments.forever {
@@ -295,6 +296,11 @@ pub(super) fn execute(
             out,
         );
     }
+    let run_at = |campaign: &Campaign, position| match head.is_default_campaign() {
+        true => layers::run_at(simulate, campaign, &arguments.overrides.set, position),
+        false => fuzz::run_at(simulate, campaign, position),
+    };
+    campaign.done = fuzz::with_artifacts(&campaign, |position| run_at(&campaign, position))?;
     let bar = progress(head.planned());
     if !arguments.is_resumed() || is_written(&campaign.out.join(results::file_name(campaign.shard))) {
         keep_earlier_results(&campaign)?;
@@ -327,11 +333,7 @@ pub(super) fn execute(
         }
         runs.push(run.line_alone());
     };
-    let summary = if head.is_default_campaign() {
-        layers::fuzz(simulate, &campaign, &head, &arguments.overrides.set, each)?
-    } else {
-        fuzz(simulate, &campaign, each)?
-    };
+    let summary = fuzz::drive(&campaign, &head, |position| run_at(&campaign, position), each)?;
     bar.finish_and_clear();
     if let Some(Failure { code, message }) = trouble {
         // The reports may be on another disk. If they fail too, the first error says more.
@@ -436,7 +438,7 @@ mod tests {
         let read_only = tempfile::NamedTempFile::new().unwrap();
         let mut writer = Writer::on(std::fs::File::open(read_only.path()).unwrap());
         let (mut out, mut failures) = (Vec::new(), Vec::new());
-        fuzz(crate::fuzz::tests::fake, &campaign, |run, is_new| {
+        fuzz::fuzz(crate::fuzz::tests::fake, &campaign, |run, is_new| {
             failures.extend(tell(&mut writer, &mut out, Output::Plain, run, is_new).err());
         })
         .unwrap();

@@ -101,7 +101,11 @@ pub(super) fn execute(
         }
         AnyArtifact::Steps(finding) => {
             let (code, verdict) = eraft_sim_schedulers::replay::replay(path, &finding, output, out)?;
-            return Ok(if experiment.changes_run() { verdict.exit_code() } else { code });
+            if !experiment.changes_run() {
+                return Ok(code);
+            }
+            experiment.keep(path, &finding)?;
+            return Ok(verdict.exit_code());
         }
     };
     if let Some(file) = &experiment.scenario {

@@ -2,7 +2,7 @@
 
 use std::io::{IsTerminal, Write};
 use std::ops::ControlFlow;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -41,7 +41,7 @@ const TICK: Duration = Duration::from_millis(200);
 pub(super) struct Arguments {
     /// The artifact: the JSON file that a failing run wrote.
     artifact: PathBuf,
-    /// The file for the shrunk artifact [default: NAME.min.json next to the original].
+    /// The file for the shrunk artifact [default: NAME.min.json next to the original; an unfinished search replaces no file].
     #[arg(short, long, value_name = "FILE", env = "ERAFT_SHRUNK")]
     out: Option<PathBuf>,
     /// Number of parallel runs [default: the number of CPUs].
@@ -118,9 +118,18 @@ struct Steps {
     steps: usize,
 }
 
-/// `x.json` becomes `x.min.json`.
-fn beside(path: &Path) -> PathBuf {
-    path.with_extension("min.json")
+impl Arguments {
+    /// The file for the result: `x.json` becomes `x.min.json`. An unfinished search does not replace an earlier result, which may be
+    /// smaller, and takes the first free one of `x.min.2.json`, `x.min.3.json`, and so on.
+    fn destination(&self, is_finished: bool) -> PathBuf {
+        let numbered = (2u64..).map(|number| format!("min.{number}.json"));
+        let mut paths =
+            ["min.json".to_owned()].into_iter().chain(numbered).map(|it| self.artifact.with_extension(it));
+        self.out
+            .clone()
+            .or_else(|| paths.find(|path| is_finished || !path.exists()))
+            .expect("the numbers do not end")
+    }
 }
 
 pub(super) fn execute(
@@ -153,8 +162,7 @@ pub(super) fn execute(
         );
         return Err(Failure { code: 5, message });
     }
-    let path = arguments.out.clone().unwrap_or_else(|| beside(&arguments.artifact));
-    check_writable(&path)?;
+    check_writable(&arguments.destination(true))?;
     let begun = Instant::now();
     let effort =
         Effort { jobs: super::jobs(arguments.jobs), runs_max: arguments.runs_max.unwrap_or(RUNS_MAX) };
@@ -180,6 +188,7 @@ pub(super) fn execute(
     // An artifact that is shrunk a second time keeps the size that it had before the first time.
     smaller.shrunk_from = Some(artifact.shrunk_from.unwrap_or(shrunk.before));
     smaller.original_seed = Some(artifact.found_by()).filter(|seed| *seed != smaller.seed);
+    let path = arguments.destination(!shrunk.is_ended && !shrunk.is_out_of_runs);
     smaller.write(&path)?;
     let events = explain::account(simulate, &shrunk.request)?;
     let found = shrunk.outcome.violation.as_ref().map(|violation| (violation, shrunk.outcome.sim_seconds));
@@ -227,8 +236,7 @@ fn shrink_finding(
     out: &mut impl Write,
 ) -> Result<u8, Failure> {
     let mutants = eraft_sim_schedulers::replay::mutants_of(&arguments.artifact, finding)?;
-    let path = arguments.out.clone().unwrap_or_else(|| beside(&arguments.artifact));
-    check_writable(&path)?;
+    check_writable(&arguments.destination(true))?;
     let (begun, runs_max) = (Instant::now(), arguments.runs_max.unwrap_or(FINDING_RUNS_MAX));
     let stop = Arc::<AtomicBool>::default();
     super::end_on_interrupt(&stop)?;
@@ -256,6 +264,7 @@ fn shrink_finding(
         )?;
     let (before, after) = (finding.counterexample.steps(), smaller.counterexample.steps());
     smaller.shrunk_from = finding.shrunk_from.or(Some(before));
+    let path = arguments.destination(shrunk.is_complete);
     smaller.write(&path)?;
     let out_of_runs = !shrunk.is_complete && shrunk.runs >= runs_max;
     let report = FindingReport {
@@ -382,6 +391,20 @@ mod tests {
         found.violation = found.violation.map(|violation| Violation::new(&violation.oracle, "older words"));
         let path = found.write_into(directory.path()).unwrap();
         assert_eq!(execute(&arguments(path, None), fake, &mut Vec::new()).unwrap(), 0);
+    }
+
+    #[test]
+    fn unfinished_shrink_keeps_the_earlier_result_and_a_finished_one_replaces_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let found = Artifact::new(&request(), &fake(&request(), &RunOptions::default()).unwrap());
+        let path = found.write_into(directory.path()).unwrap();
+        let [first, second] = ["min.json", "min.2.json"].map(|ending| path.with_extension(ending));
+        std::fs::write(&first, "earlier").unwrap();
+        let short = Arguments { runs_max: Some(1), ..arguments(path.clone(), None) };
+        execute(&short, fake, &mut Vec::new()).unwrap();
+        assert!(std::fs::read_to_string(&first).unwrap() == "earlier" && Artifact::read(&second).is_ok());
+        execute(&arguments(path, None), fake, &mut Vec::new()).unwrap();
+        assert!(Artifact::read(&first).is_ok());
     }
 
     #[test]

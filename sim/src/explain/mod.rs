@@ -74,6 +74,9 @@ pub(crate) fn draw_run(
     // only after the run, so for that kind of violation the timeline keeps the part around the
     // non-linearizable operation.
     let unplaceable = operations.iter().find(|operation| operation.role == Some(Role::Unplaceable));
+    let answerer = unplaceable
+        .and_then(|it| calls::last_answerer(&scene, it.lane, it.begin..=it.end?))
+        .map(str::to_owned);
     let actions = take_operator_actions(&mut scene);
     let unplaceable_at = unplaceable.filter(|_| outcome.is_complete).map(|operation| operation.begin);
     if let Some(at) = diagnosis.at_us {
@@ -97,7 +100,11 @@ pub(crate) fn draw_run(
     {
         let at = unplaceable.and_then(|operation| operation.end).unwrap_or(scene.end);
         let text = format!("{}: {}", violation.oracle, violation.message);
-        scene.happened(at, client, "violation", &text, 0, (0, 0));
+        let answered =
+            answerer.map(|node| (format!("{node} gave {client} the answer that violates {text}"), node));
+        for (text, lane) in answered.into_iter().chain([(text, client.clone())]) {
+            scene.happened(at, &lane, "violation", &text, 0, (0, 0));
+        }
     }
     scene.happenings.sort_by_key(|event| event.at);
     Ok(Drawing {

@@ -59,11 +59,12 @@ pub fn page(head: &Head, state: &State, again: &str, is_running: bool) -> String
 
 fn facts(state: &State) -> String {
     let summary = state.summary();
-    let per_second = if state.seconds > 0.0 { summary.runs as f64 / state.seconds } else { 0.0 };
+    let per_second =
+        if summary.wall_seconds > 0.0 { summary.runs as f64 / summary.wall_seconds } else { 0.0 };
     let verdicts = summary.verdicts.iter().map(|(word, count)| format!("{count} {word}"));
     let report = summary.coverage.report();
     let facts = [
-        ("Runs", summary.runs.to_string()),
+        (if state.build_seconds > 0.0 { "Runs of this build" } else { "Runs" }, summary.runs.to_string()),
         ("Verdicts", verdicts.collect::<Vec<_>>().join(", ")),
         ("Runs per second", format!("{per_second:.1}")),
         ("Simulated", duration(summary.sim_seconds)),
@@ -79,7 +80,7 @@ fn facts(state: &State) -> String {
 }
 
 fn all_findings(state: &State) -> String {
-    let mut items: String = state.sighted().rev().map(finding).collect();
+    let mut items: String = state.sighted().rev().map(|it| finding(it, state.build_seconds)).collect();
     if items.is_empty() {
         return "<p class=\"soft\">Every run has passed.</p>".to_owned();
     }
@@ -88,7 +89,8 @@ fn all_findings(state: &State) -> String {
     items
 }
 
-fn finding((finding, sighting): (&Finding, &Sighting)) -> String {
+/// The present build took the campaign over after `build_seconds`.
+fn finding((finding, sighting): (&Finding, &Sighting), build_seconds: f64) -> String {
     let (Finding { first: line, runs: times }, Sighting { picture, seen: (first, last), .. }) =
         (finding, sighting);
     let (oracle, message) = (finding.oracle(), line.violation.as_ref().map_or("", |found| &found.message));
@@ -104,6 +106,8 @@ fn finding((finding, sighting): (&Finding, &Sighting)) -> String {
         1 => format!("once, after {}", duration(*first)),
         times => format!("{times} times, first after {}, last after {}", duration(*first), duration(*last)),
     };
+    let is_earlier = build_seconds > 0.0 && *last <= build_seconds;
+    let seen = seen + if is_earlier { "; seen only with an earlier build" } else { "" };
     let mut commands = line.commands();
     if let Some(artifact) = &line.artifact {
         commands.push(shrink_command(artifact));

@@ -62,7 +62,7 @@ pub struct State {
     pub(super) sightings: Vec<Sighting>,
     /// The findings of all builds, and the other totals of the one that took the campaign over after `build_seconds`.
     pub(super) tally: Tally,
-    build_seconds: f64,
+    pub(super) build_seconds: f64,
     /// Whether this build has yet to run the kept seeds.
     pub(crate) is_rerun_due: bool,
 }

@@ -183,6 +183,13 @@ fn the_page_links_seeds_to_their_pictures_and_takes_no_text_for_markup() {
     assert_eq!(links.len(), 1);
     assert!(links.iter().all(|link| out.path().join(link).exists()), "{links:?}");
     assert!(page.contains("3 times") && !page.contains("://") && !page.contains("@@"), "{page}");
+    assert!(!page.contains("build"), "{page}");
+    (state.build_seconds, state.seconds) = (5.0, 6.0);
+    let resumed = super::page(&Head::of(&campaign), &state, "", true);
+    assert!(
+        resumed.contains("seen only with an earlier build") && resumed.contains("<dd>3.0</dd>"),
+        "{resumed}"
+    );
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Groups the runs that did not pass, so that one frequent bug neither fills the disk nor hides another.
 
+use eraft_sim_pure::watchdog;
 use eraft_testbed_core::plural::count;
 use serde::{Deserialize, Serialize};
 
@@ -59,7 +60,9 @@ impl Findings {
     /// The position of the finding to which `line` belongs.
     pub fn position(&self, line: &Line) -> Option<usize> {
         fn key(line: &Line) -> impl PartialEq {
-            (line.verdict, line.violation.as_ref().map(|violation| &violation.fingerprint))
+            // The fingerprint of a loop or an abort cannot have its function, which depends on the build. The message has it.
+            let runaway = line.violation.as_ref().filter(|it| watchdog::is_its_oracle(&it.oracle));
+            (line.verdict, line.violation.as_ref().map(|it| &it.fingerprint), runaway.map(|it| &it.message))
         }
         self.findings.iter().position(|finding| key(&finding.first) == key(line))
     }

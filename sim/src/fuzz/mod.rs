@@ -243,7 +243,7 @@ impl Counts {
 
 /// A run that has ended. Given the earlier findings and the output directory, it writes its artifact, if it gets one, and returns its result. A run after the
 /// failure that ends a campaign is dropped instead, so the files do not depend on the number of jobs.
-type Finished = Box<dyn FnOnce(&Findings, &Path) -> Run + Send>;
+pub(crate) type Finished = Box<dyn FnOnce(&Findings, &Path) -> Run + Send>;
 
 /// Runs a campaign and calls `each` with every result, in seed order, and with whether it is the first of a finding.
 pub fn fuzz(
@@ -251,11 +251,32 @@ pub fn fuzz(
     campaign: &Campaign,
     each: impl FnMut(&Run, bool),
 ) -> Result<Summary, RunError> {
-    let work = |position| {
-        let (source, seed) = campaign.at(position)?;
-        Some(run_scenario(simulate, campaign, &campaign.sources[source], seed))
+    drive(campaign, &Head::of(campaign), |position| run_at(simulate, campaign, position), each)
+}
+
+/// Makes the run at `position` of the campaign, unless that is beyond its end.
+pub(crate) fn run_at(
+    simulate: Simulate,
+    campaign: &Campaign,
+    position: u64,
+) -> Option<Result<Finished, RunError>> {
+    let (source, seed) = campaign.at(position)?;
+    Some(run_scenario(simulate, campaign, &campaign.sources[source], seed))
+}
+
+/// Returns the earlier runs of a resumed campaign. `work` repeats those whose artifact was deleted or could not be written.
+#[cfg(any(madsim, test))]
+pub(crate) fn with_artifacts(
+    campaign: &Campaign,
+    work: impl Fn(u64) -> Option<Result<Finished, RunError>>,
+) -> Result<Vec<Run>, RunError> {
+    let restore = |(position, run): (u64, &Run)| {
+        let Line { artifact, artifact_error, .. } = &run.line;
+        let is_missing = artifact_error.is_some() || artifact.as_ref().is_some_and(|path| !path.exists());
+        let again = is_missing.then(|| work(position)).flatten().transpose()?;
+        Ok(again.map_or_else(|| run.clone(), |finished| finished(&Findings::default(), &campaign.out)))
     };
-    drive(campaign, &Head::of(campaign), work, each)
+    (0..).zip(&campaign.done).map(restore).collect()
 }
 
 fn run_scenario(
@@ -278,7 +299,7 @@ fn run_scenario(
 }
 
 /// Calls `work` with each position that the campaign has not done yet, until it returns `None` or the campaign must stop.
-fn drive(
+pub(crate) fn drive(
     campaign: &Campaign,
     head: &Head,
     work: impl Fn(u64) -> Option<Result<Finished, RunError>> + Sync,

@@ -380,3 +380,33 @@ fn what_another_campaign_was_asked_for_is_said() {
     skipping.sources[0].scenario.scope = eraft_sim_pure::scope::Scope::ALL.skipping("kv.model").unwrap();
     assert_eq!(said(&skipping), "it was run with another --skip");
 }
+
+#[test]
+fn resume_writes_a_deleted_artifact_again_and_repeats_no_other_run() {
+    let out = tempfile::tempdir().unwrap();
+    let mut campaign = Campaign { keep_going: true, ..campaign(40, 1, out.path()) };
+    let mut done = Vec::new();
+    fuzz(fake, &campaign, |run, _| done.push(run.clone())).unwrap();
+    let artifact = done[13].line.artifact.clone().unwrap();
+    std::fs::remove_file(&artifact).unwrap();
+    campaign.done = done;
+    let work = |position| {
+        assert_eq!(position, 13);
+        run_at(fake, &campaign, position)
+    };
+    assert!(with_artifacts(&campaign, work).unwrap().len() == 40 && artifact.exists());
+}
+
+#[test]
+fn loops_in_different_functions_are_different_findings() {
+    let request = campaign(1, 1, Path::new("")).sources[0].request(13, None);
+    let mut findings = Findings::default();
+    let is_new = ["in f, it loops", "in g, it loops", "in f, it loops"].map(|message| {
+        let violation = Some(Violation::of_kind(watchdog::STUCK, "loop", message));
+        findings.add(&Line::new(
+            &request,
+            &Outcome { violation, ..fake(&request, &RunOptions::default()).unwrap() },
+        ))
+    });
+    assert_eq!(is_new, [true, true, false]);
+}

@@ -311,6 +311,9 @@ fn demo_failure_is_a_missed_write_on_which_the_timeline_opens() {
     let Some(browser) = browser() else { return };
     let page = directory.path().join("page.html");
     eraft_sim(&["explain", small.to_str().unwrap(), "--html", page.to_str().unwrap()]);
+    let answerer =
+        account.split_once("[answered by ").and_then(|(_, rest)| rest.split_once(']')).expect(&account).0;
+    assert!(document(&browser, &page, "").contains(&format!("{answerer} gave c")), "{answerer} has no mark");
     let millis = |clause: &str| {
         let line = account.lines().find(|line| line.contains(clause)).expect(clause);
         (line.split(' ').nth(1).unwrap().parse::<f64>().unwrap() * 1e3) as i64

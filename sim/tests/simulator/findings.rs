@@ -121,6 +121,19 @@ fn failure_prints_commands_that_replay_shrink_and_explain_it() {
 }
 
 #[test]
+fn experiment_on_a_schedule_writes_an_artifact_only_if_it_fails() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let replay = command(&sim(directory, RAFT, 1), "reproduce").to_owned();
+    sim(directory, &format!("{replay} --skip kv.model --out changed"), 1);
+    let written = std::fs::read_dir(directory.join("changed")).unwrap().next().unwrap().unwrap().file_name();
+    sim(directory, &format!("replay changed/{}", written.display()), 0);
+    let mut correct = Command::new(env!("CARGO_BIN_EXE_eraft-sim"));
+    correct.current_dir(directory).args(replay.split(' ')).args(["--mutant", "none", "--out", "none"]);
+    assert!(correct.output().unwrap().status.code() != Some(1) && !directory.join("none").exists());
+}
+
+#[test]
 fn passing_campaign_writes_no_artifact() {
     let directory = tempfile::tempdir().unwrap();
     assert!(!sim(directory.path(), "core --seeds-max 2 -o json", 0).contains("artifact"));

@@ -37,22 +37,34 @@ impl FailedRun {
     /// Prints a GitHub annotation, which appears on `file` in a pull request.
     pub fn annotate(&self, out: &mut impl Write, suite: &str, file: &str) -> Result<(), Failure> {
         let title = format!("{suite} seed {}: {} {}", self.seed, self.verdict.word(), self.oracle);
-        annotate(out, "error", &title, file, &self.details)
+        annotate(out, "error", &title, Some(file), &self.details)
     }
 }
 
 /// Prints a GitHub annotation for a warning, which appears on `file` in a pull request.
 pub fn warn(out: &mut impl Write, title: &str, file: &str, text: &str) -> Result<(), Failure> {
-    annotate(out, "warning", title, file, text)
+    annotate(out, "warning", title, Some(file), text)
 }
 
-fn annotate(out: &mut impl Write, level: &str, title: &str, file: &str, text: &str) -> Result<(), Failure> {
+/// Prints a GitHub annotation for an error that concerns no file.
+pub fn error(out: &mut impl Write, title: &str, text: &str) -> Result<(), Failure> {
+    annotate(out, "error", title, None, text)
+}
+
+fn annotate(
+    out: &mut impl Write,
+    level: &str,
+    title: &str,
+    file: Option<&str>,
+    text: &str,
+) -> Result<(), Failure> {
     // Escape control characters, and the characters that are special in a workflow command.
     let plain = |text: &str| {
         text.split('\n').map(|line| escaped(line).replace('%', "%25")).collect::<Vec<_>>().join("%0A")
     };
     let property = |text: &str| plain(text).replace(':', "%3A").replace(',', "%2C");
-    Ok(writeln!(out, "::{level} file={},title={}::{}", property(file), property(title), plain(text))?)
+    let file = file.map_or_else(String::new, |file| format!("file={},", property(file)));
+    Ok(writeln!(out, "::{level} {file}title={}::{}", property(title), plain(text))?)
 }
 
 /// The JUnit test suite of one subject or scenario. Each failed run is a test case, and all passing runs share one.

@@ -153,6 +153,12 @@ impl Exported {
         let mut changed = plan.clone();
         // The scenario has only those faults, and `overrides` may add others.
         if after.faults.len() == before.faults.len() {
+            if let Some(idle) = overrides.iter().find(|it| it.key().starts_with("random_faults.")) {
+                return Err(format!(
+                    "cannot set {idle}: this run's faults have already been drawn; change one with --set faults.N.KEY=VALUE, \
+                     and see them with --scenario FILE"
+                ));
+            }
             for ((position, before), after) in self.positions.iter().zip(&before.faults).zip(&after.faults) {
                 changed.faults[*position] = merged(&plan.faults[*position], before, after)?;
             }
@@ -249,6 +255,7 @@ mod tests {
                 .checks
                 .contains(&"raft.pre_vote".to_owned())
         );
+        assert!(change("random_faults.duration_ms=5").unwrap_err().contains("already been drawn"));
         assert!(change("cluster.nodez=5").unwrap_err().contains("did you mean `nodes`"));
     }
 }

@@ -31,7 +31,7 @@ pub(super) fn with_root<T>(
         let cause = text::lookalike(text, span.start).map(str::to_owned);
         let cause =
             cause.or_else(|| text::number(text, span.start)).or_else(|| text::unquoted(text, span.start));
-        let cause = cause.map_or_else(String::new, |why| format!("; {why}"));
+        let cause = cause.map_or_else(|| text::quoted(text, &span), |why| format!("; {why}"));
         ScenarioError::new(file, text, span, "", &format!("not TOML: {message}{cause}"))
     })?;
     read(&Section::root(&table.into())).map_err(|invalid| invalid.locate(file, text))

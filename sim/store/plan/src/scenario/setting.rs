@@ -239,7 +239,11 @@ pub(super) fn check_bounds<T: Number>(number: T, bounds: &RangeInclusive<T>) -> 
     if bounds.contains(&number) {
         return Ok(());
     }
-    Err(format!("{number} is not within {} to {}", bounds.start(), bounds.end()))
+    let is_percentage = T::of_integer(1) == Some(*bounds.end())
+        && !T::SETTING.is_whole()
+        && (*bounds.end()..=T::at_least(100.0)).contains(&number);
+    let hint = if is_percentage { "; it is a fraction, so divide a percentage by 100" } else { "" };
+    Err(format!("{number} is not within {} to {}{hint}", bounds.start(), bounds.end()))
 }
 
 /// Declares a section of a scenario. Each option states its type, default and bounds once. The macro generates the

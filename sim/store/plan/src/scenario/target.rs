@@ -87,6 +87,10 @@ impl Target {
                 _ => Err(format!("a group has no `{role}`")),
             };
         }
+        let mut parties = std::collections::BTreeSet::new();
+        if let Some(twice) = text.split('+').find(|party| !party.is_empty() && !parties.insert(*party)) {
+            return Err(format!("`{text}` names {twice} twice; name each party once"));
+        }
         let nodes = text.split('+').map(|party| places::node_of(party).map(|node| node.0));
         if let Some(nodes) = nodes.collect::<Option<Vec<_>>>() {
             return Ok(Target::Nodes(nodes));

@@ -214,7 +214,7 @@ fn errors_name_file_line_column_and_key_and_what_would_be_right() {
              \"leader\" }",
         ),
         ("[cluster\nnodes = 3\n".to_owned(), "s.toml:1:9: not TOML: unclosed table, expected `]`"),
-        ("[cluster]\nnodes = 3\nnodes = 4\n".to_owned(), "s.toml:3:1: not TOML: duplicate key"),
+        ("[cluster]\nnodes = 3\nnodes = 4\n".to_owned(), "s.toml:3:1: not TOML: duplicate key at `nodes`"),
         (
             fault("at_ms = 5\n"),
             "s.toml:1:1: faults[0].action: missing: expected a fault id; `cargo sim list` shows all faults",
@@ -369,4 +369,14 @@ fn arbitrary_bytes_are_refused_or_read_but_never_panic() {
         let _ = Scenario::parse("cut.toml", &text[..cut]);
         let _ = Scenario::parse("hole.toml", &text[cut..]);
     }
+}
+
+#[test]
+fn parse_names_a_repeated_party_and_a_percentage() {
+    let message = |text: &str| Scenario::parse("s.toml", text).unwrap_err().message;
+    let fault =
+        |rest: &str| message(&format!("[[faults]]\nat_ms = 1\nduration_ms = 1\naction = 'net.loss'\n{rest}"));
+    assert!(fault("target = 'n1+n1'").contains("names n1 twice"));
+    assert!(fault("target = 'n1'\nrate = 50").contains("divide a percentage by 100"));
+    assert!(fault("target = 'n1'\nrate = -1").ends_with("within 0 to 1"));
 }

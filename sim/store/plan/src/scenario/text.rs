@@ -138,6 +138,12 @@ pub(super) fn unquoted(text: &str, place: usize) -> Option<String> {
         .then(|| format!("write `{} = \"{}\"`", excerpt(key), excerpt(value)))
 }
 
+/// Quotes the text at `span`, which the parser's message does not name.
+pub(super) fn quoted(text: &str, span: &std::ops::Range<usize>) -> String {
+    let found = text.get(span.clone()).map(str::trim).filter(|found| !found.is_empty());
+    found.map_or_else(String::new, |found| format!(" at `{}`", excerpt(found)))
+}
+
 /// The key and the value in the line at `place`.
 fn assignment_at(text: &str, place: usize) -> Option<(&str, &str)> {
     let (key, value) = line_at(text, place)?.split('#').next()?.split_once('=')?;

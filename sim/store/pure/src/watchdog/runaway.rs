@@ -59,7 +59,7 @@ impl Runaway {
         names
     }
 
-    /// The functions depend on the build and on the moment of the sample, so they are only evidence.
+    /// The functions depend on the build and on the moment of the sample, so the fingerprint has none.
     pub fn violation(&self) -> Violation {
         let (oracle, kind, message) = match self.cause {
             Cause::Loop | Cause::Growth => {
@@ -72,8 +72,9 @@ impl Runaway {
             ),
             Cause::Abort => (ABORT, "abort", "the tested code has aborted the process"),
         };
-        let mut violation = Violation::of_kind(oracle, kind, message);
         let functions = self.functions();
+        let place = functions.first().map_or_else(String::new, |function| format!("in {function}, "));
+        let mut violation = Violation::of_kind(oracle, kind, place + message);
         let evidence = &mut violation.diagnosis.evidence;
         evidence.extend(
             (!functions.is_empty()).then(|| format!("It was in {}.", functions.join(", called by "))),
