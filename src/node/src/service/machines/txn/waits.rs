@@ -1,7 +1,8 @@
 //! The leader's queue of requests that wait for a transaction's locks.
 //!
 //! The queue only decides when a request proceeds. The state machine checks the locks again, so an outdated queue costs a retry.
-//! Prepares proceed in the order of their arrival, so shared locks cannot starve a writer. Plain requests take no locks, and go first.
+//! Prepares proceed in the order of their arrival, so shared locks cannot starve a writer. They also wait here while the
+//! shard has its maximum of prepared transactions. Plain requests take no locks, and go first.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -93,7 +94,19 @@ impl Queue {
                     Stage::Away => is_ahead && must_wait(&self.pending, &other.wanted),
                 }
         };
-        must_wait(&self.pending, wanted) || self.requests.iter().enumerate().any(goes_first)
+        must_wait(&self.pending, wanted)
+            || (wanted.id.is_some() && self.is_full())
+            || self.requests.iter().enumerate().any(goes_first)
+    }
+
+    /// Whether the shard would turn a further prepare away, which would cost that prepare its place.
+    fn is_full(&self) -> bool {
+        let (limit, claims) = (Limit::PreparedTransactions.of(PREPARED_MAX), self.pending.claims.len());
+        let is_coming = |it: &&Request| {
+            matches!(it.stage, Stage::Admitted) && it.wanted.id.is_some_and(|id| self.claim(id).is_none())
+        };
+        claims + self.requests.len() >= limit
+            && claims + self.requests.iter().filter(is_coming).count() >= limit + self.forgets.len()
     }
 
     fn admit(&mut self) {
@@ -316,6 +329,27 @@ mod tests {
             assert_eq!(admitted().iter().map(|(high, _)| *high).collect::<Vec<_>>(), expected);
         }
         assert!(!waits.is_active());
+    }
+
+    #[test]
+    fn wait_queue_gives_the_free_slots_of_a_full_shard_to_the_earliest_prepares() {
+        let waits = with_reader();
+        let fill = |count: usize| {
+            let claims = (100..).take(count).map(|high| claim(high, false)).collect();
+            waits.set_pending(None, Pending { claims, ..Default::default() });
+        };
+        fill(PREPARED_MAX);
+        let mut turns = [1, 2].map(|high| enter(&waits, high, false));
+        let mut admitted = || turns.each_mut().map(|turn| turn.admitted.try_recv().is_ok());
+        assert_eq!(admitted(), [false, false]);
+        assert!(
+            waits.enter(None, claim(0, false), Moment::default(), Duration::ZERO).is_none(),
+            "a plain read needs no slot"
+        );
+        fill(PREPARED_MAX - 1);
+        assert_eq!(admitted(), [true, false]);
+        let _forget = waits.defer_forget(None, TransactionId { high: 100, low: 0 });
+        assert_eq!(admitted(), [false, true], "this prepare frees a slot itself");
     }
 
     #[test]
