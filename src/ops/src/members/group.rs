@@ -201,15 +201,25 @@ impl Group {
         }
     }
 
-    /// Waits until no voters are joining or leaving. Returns the leader's status at that point.
+    /// Waits until no voters are joining or leaving, and the group has committed that. Returns the leader's status at that point.
     pub async fn settled(&mut self) -> Result<Status, Error> {
+        // A leader reports the members of its last entries. Until they are committed, an election can bring the earlier ones back.
+        let mut proposed: Option<Status> = None;
         loop {
             let (_, status) = self.leader().await?;
-            if !status.members.iter().any(|member| member.is_any(&[MemberRole::Joining, MemberRole::Leaving]))
+            if status.members.iter().any(|member| member.is_any(&[MemberRole::Joining, MemberRole::Leaving]))
             {
-                return Ok(status);
+                proposed = None;
+                self.wait(&changing(&status)).await;
+                continue;
             }
-            self.wait(&changing(&status)).await;
+            let (term, commit) = (status.term, status.commit);
+            let first = proposed.take().filter(|it| it.term == term).unwrap_or(status);
+            if first.log_last <= commit {
+                return Ok(first);
+            }
+            proposed = Some(first);
+            self.wait("the membership change is not committed yet").await;
         }
     }
 
