@@ -335,7 +335,7 @@ impl Restore {
         let mut flags = vec![match resume.skip {
             _ if resume.missing_only => "--missing-only".to_owned(),
             0 => "--into-existing".to_owned(),
-            skip if self.into_existing => format!("--skip {skip} --into-existing"),
+            skip if resume.into_existing => format!("--skip {skip} --into-existing"),
             skip => format!("--skip {skip}"),
         }];
         flags.extend(self.shards.iter().map(|shard| format!("--shard {shard}")));

@@ -314,7 +314,7 @@ impl Restore {
                 resume.skip += loader.position();
             }
             // Keys after the failed one may already have been written, so the cluster may not be empty.
-            resume.into_existing = resume.skip == 0;
+            resume.into_existing |= resume.skip == 0;
         }
         RestoreError { cause, counts, path: self.chain.newest().path.clone(), resume }
     }
