@@ -146,10 +146,18 @@ pub(super) fn of(action: &Action) -> Injection {
         }
         Action::DiskDegraded { latency_ms } => Injection::counted_by(Counter::Disk(|disk| disk.slow))
             .condition(Condition::DegradedDisk(Duration::from_millis(latency_ms))),
-        Action::DiskStall => Injection::counted_by(Counter::Disk(|disk| disk.stalled)).start(|run, fired| {
-            let duration = Duration::from_millis(fired.fault.duration_ms.unwrap_or(0));
-            fired.nodes().for_each(|id| run.world.disk.stall(id, duration));
-        }),
+        Action::DiskStall { reads } => {
+            Injection::counted_by(Counter::Disk(|disk| disk.stalled)).start(move |run, fired| {
+                let duration = Duration::from_millis(fired.fault.duration_ms.unwrap_or(0));
+                for id in fired.nodes() {
+                    run.world.disk.stall(id, duration);
+                    if reads {
+                        run.world.net.wait_for_reads(run.world.disk.clone());
+                        run.world.disk.stall_reads(id, duration);
+                    }
+                }
+            })
+        }
         Action::DiskFull { stores } => Injection::counted_by(Counter::Disk(|disk| disk.full))
             .start(move |run, fired| fired.stores = run.stores_of(fired, stores))
             .condition(Condition::FullDisk)
@@ -225,6 +233,9 @@ pub(super) fn of(action: &Action) -> Injection {
         Action::ClientIdle => {
             Injection::new().start(|run, fired| run.clients.start_idle_reader(&fired.fault))
         }
+        Action::ClientBulk => {
+            Injection::new().start(|run, fired| run.clients.start_bulk_client(&fired.fault))
+        }
         Action::ClientGateway { .. } => Injection::new().follow_up(|run, fault, hit| {
             Box::pin(async move { run.clients.switch_to_gateway(&fault, &hit) })
         }),
@@ -239,8 +250,11 @@ pub(super) fn of(action: &Action) -> Injection {
         Action::OpsTransfer => Injection::new().follow_up(|run, fault, hit| {
             Box::pin(async move { run.transfer_leadership(&fault, &hit).await })
         }),
-        Action::OpsMembers => Injection::new()
+        Action::OpsMembers { tool: false } => Injection::new()
             .follow_up(|run, fault, _| Box::pin(async move { run.operators.change_members(&fault).await })),
+        Action::OpsMembers { tool: true } => {
+            Injection::new().start(|run, fired| run.admin.start_member_command(&fired.fault))
+        }
         Action::OpsRecover => Injection::new().follow_up(|run, fault, hit| {
             Box::pin(async move { run.world.recover_after_lag(&fault, &hit).await })
         }),
@@ -261,6 +275,8 @@ pub(super) fn of(action: &Action) -> Injection {
         | Action::OpsInspect
         | Action::OpsAutoscale
         | Action::OpsStall
+        | Action::OpsUpgrade { .. }
+        | Action::OpsLeaders
         | Action::OpsCompare
         | Action::OpsOldDisk
         | Action::OpsBadStart

@@ -58,6 +58,13 @@ limits! {
     StreamQueue = "limits.stream_queue", from 1, "The frames or requests that wait for a stream.";
     SnapshotChunk = "limits.snapshot_chunk", from 2, "The pairs in one chunk of a snapshot.";
     SnapshotProgress = "limits.snapshot_progress", from 64, "The bytes of a snapshot between two progress records.";
+    SnapshotStretch = "limits.snapshot_stretch", from 64, "The bytes of a snapshot after which its sender may pause for the clients.";
+    PeerQueue = "limits.peer_queue", from 4, "The messages that wait for the stream to a peer.";
+    GatewayRequests = "limits.gateway_requests", from 2, "The concurrent requests of a node's gateway.";
+    MigrationTasks = "limits.migration_tasks", from 1, "The concurrent migrations from one group.";
+    MigrationDuty = "limits.migration_duty", from 20, "The percentage of its time in which a live migration works.";
+    PullRate = "limits.pull_rate", from 10_000, "The bytes that a group pulls in a second.";
+    SnapshotSilence = "limits.snapshot_silence_ms", from 500, "The time without progress after which a snapshot stream is aborted.";
     SessionSweep = "limits.session_sweep", from 1, "The sessions that one OpenSession examines for eviction.";
     ExpiredRecords = "limits.expired_records", from 1, "The idempotency records that one entry deletes.";
     ConfigHistory = "limits.config_history", from 1, "The past configs that the controllers retain for operators.";

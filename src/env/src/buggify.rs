@@ -101,6 +101,7 @@ points! {
         "A group is bootstrapped without an ID, as in older versions, and has to agree on one through its \
          log.";
     EarlyDeadline = "client.early_deadline", "The deadline of a write passes right after a failed attempt.";
+    Metrics = "node.metrics", "A process measures durations and tracks its readiness, as it does in production.";
     ParkLogWritten = "park.log_written", "A log write is durable, and the driver has not learned that.";
     ParkStateFlushed = "park.state_flushed", "A flush of the state is durable, and the driver has not learned that.";
     ParkLargeEntry = "park.large_entry", "A large entry is applied to a copy of the state, and the driver has not taken the result.";
@@ -212,6 +213,11 @@ mod real {
         }
 
         #[inline]
+        pub const fn is_previous_release(&self) -> bool {
+            false
+        }
+
+        #[inline]
         pub fn park_after<T>(&self, future: BoxFuture<T>, _: Point) -> BoxFuture<T> {
             future
         }
@@ -258,17 +264,30 @@ mod simulated {
 
     /// The handle through which one node or client checks its points. The default never forces a point.
     #[derive(Clone, Default)]
-    pub struct Buggify(Option<(Arc<dyn Switchboard>, Party)>);
+    pub struct Buggify {
+        points: Option<(Arc<dyn Switchboard>, Party)>,
+        is_previous_release: bool,
+    }
 
     impl Buggify {
         /// Creates the handle for `party`.
         pub fn new(switchboard: Arc<dyn Switchboard>, party: Party) -> Self {
-            Self(Some((switchboard, party)))
+            Self { points: Some((switchboard, party)), is_previous_release: false }
+        }
+
+        /// Makes a node run at the log version of the previous release, or of this one.
+        pub fn of_release(self, is_previous_release: bool) -> Self {
+            Self { is_previous_release, ..self }
+        }
+
+        /// Whether this node stands in for one of the previous release.
+        pub fn is_previous_release(&self) -> bool {
+            self.is_previous_release
         }
 
         /// Whether to force the behavior of `point` on this call.
         pub fn forces(&self, point: Point) -> bool {
-            self.0.as_ref().is_some_and(|(switchboard, party)| switchboard.forces(*party, point))
+            self.points.as_ref().is_some_and(|(switchboard, party)| switchboard.forces(*party, point))
         }
 
         /// Whether to take the optimized path of `point` on this call. Production always takes it.
@@ -278,7 +297,7 @@ mod simulated {
 
         /// See `park!`.
         pub fn park(&self, point: Point) -> Option<BoxFuture<()>> {
-            self.0.as_ref().and_then(|(switchboard, party)| switchboard.park(*party, point))
+            self.points.as_ref().and_then(|(switchboard, party)| switchboard.park(*party, point))
         }
 
         /// Returns a future that may be parked at `point` once `future` has ended.
@@ -295,14 +314,14 @@ mod simulated {
 
         /// Has the simulator check `claim`.
         pub fn claim(&self, claim: Claim<'_>) {
-            if let Some((switchboard, party)) = &self.0 {
+            if let Some((switchboard, party)) = &self.points {
                 switchboard.claim(*party, claim);
             }
         }
 
         /// Tells the simulator that `request` has arrived at this node.
         pub fn receipt(&self, request: &Request) -> Receipt {
-            self.0
+            self.points
                 .as_ref()
                 .map(|(switchboard, party)| switchboard.receipt(*party, request))
                 .unwrap_or_default()

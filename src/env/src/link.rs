@@ -54,7 +54,7 @@ impl Route {
 pub type Frames = BoxStream<'static, Result<Bytes, String>>;
 
 #[cfg(madsim)]
-pub use simulated::{Hook, Link};
+pub use simulated::{CallFault, Hook, Link};
 
 #[cfg(not(madsim))]
 pub use real::Link;
@@ -152,6 +152,14 @@ mod simulated {
     use crate::permissions::Permissions;
     use eraft_base::types::NodeId;
 
+    /// The failure of a gRPC call.
+    pub struct CallFault {
+        /// Whether the server executes the request, so that only the reply is lost.
+        pub is_executed: bool,
+        /// Resolves when the caller's connection is reset.
+        pub reset: BoxFuture<()>,
+    }
+
     /// The simulator's side of the hook.
     pub trait Hook: Send + Sync + 'static {
         /// Resolves when a connection attempt completes, with `Ok` or the reason why it was refused.
@@ -164,6 +172,10 @@ mod simulated {
         fn outbound(&self, route: Route, frames: Frames) -> Frames;
         /// Passes on the frames of a stream on the receiver's side, with the simulator's faults.
         fn inbound(&self, route: Route, frames: Frames) -> Frames;
+        /// Decides what becomes of a gRPC call of `method` to `node`. `None` lets it succeed.
+        fn call_fault(&self, _node: NodeId, _method: &str) -> Option<CallFault> {
+            None
+        }
         /// Resolves once `node` is not paused.
         fn gate(&self, node: NodeId) -> BoxFuture<()>;
         /// True while `node` is paused, for the fast path.

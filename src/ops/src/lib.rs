@@ -17,7 +17,8 @@
 //! this crate prints. A failure is an [`Error`], whose [`ErrorKind`] tells whether it is safe to retry.
 //!
 //! The modules that are available in simulations (`--cfg madsim`) get time, randomness and connections only from the
-//! [`Env`](eraft_env::Env) of their connection.
+//! [`Env`](eraft_env::Env) of their connection. Their options are exhaustive there, so a new field does not compile until the
+//! simulator draws it.
 #![allow(missing_docs, reason = "the crate is internal")]
 
 pub mod backup;

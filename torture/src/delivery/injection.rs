@@ -49,7 +49,7 @@ pub(crate) fn of(action: &Action) -> Injection {
             let slowness = i64::try_from(factor).unwrap_or(i64::MAX);
             Injection::Shim(Condition { slowness, ..HEALTHY }, Count::Slowed)
         }
-        Action::DiskStall => Injection::Shim(Condition { is_stalled: true, ..HEALTHY }, Count::Held),
+        Action::DiskStall { .. } => Injection::Shim(Condition { is_stalled: true, ..HEALTHY }, Count::Held),
         Action::DiskFull { stores } => {
             Injection::Shim(Condition { full: stores_bits(stores), ..HEALTHY }, Count::Refused)
         }
@@ -73,11 +73,14 @@ pub(crate) fn of(action: &Action) -> Injection {
             )
         }
         Action::OpsTransfer => Injection::TransferLeadership,
-        Action::OpsMembers => Injection::ChangeMembers,
+        Action::OpsMembers { .. } => Injection::ChangeMembers,
         Action::OpsJoin | Action::OpsLeave | Action::OpsMove | Action::OpsUnpin | Action::OpsRollback => {
             Injection::ChangePlacement
         }
         Action::ClientIdle
+        | Action::ClientBulk
+        | Action::OpsUpgrade { .. }
+        | Action::OpsLeaders
         | Action::DiskLow
         | Action::DiskSmall { .. }
         | Action::OpsBackup

@@ -13,6 +13,7 @@ use eraft_base::types::{GroupId, NodeId};
 use eraft_env::random::Draw;
 use eraft_node::replica::members::Change;
 use eraft_proto::admin::Status;
+use eraft_sim_cluster::world::World;
 use eraft_sim_plan::scenario::ActionKind;
 use eraft_sim_plan::scenario::places::{self, Place};
 use eraft_sim_plan::schedule::FaultEvent;
@@ -27,11 +28,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// A new member gets a vote when it lacks no more entries than this.
 const BEHIND_MAX: u64 = 20;
 /// The share of new members that take the place of another one.
-const REPLACING_SHARE: f64 = 0.5;
+pub(crate) const REPLACING_SHARE: f64 = 0.5;
 /// The share of operators that add a member and do nothing further.
 const INTERRUPTED_SHARE: f64 = 0.1;
 /// The share of changes that only remove a member, while there is a spare machine.
-const LEAVING_SHARE: f64 = 0.3;
+pub(crate) const LEAVING_SHARE: f64 = 0.3;
 /// The share of changes of which the operator does not tell the controllers.
 const UNANNOUNCED_SHARE: f64 = 0.5;
 
@@ -39,27 +40,13 @@ impl Operators {
     /// Makes one planned change. It counts as delivered once the group has begun it.
     pub async fn change_members(self: &Arc<Self>, fault: &FaultEvent) {
         let mut draw = self.world.draws.draw(&fault.id, 1, 0);
-        let Some(place) = self.changing(&mut draw) else { return };
+        let Some(place) = changing_group(&self.world, &mut draw) else { return };
         self.change_members_of(place, &mut draw).await;
         if let Place::Group(group) = place
             && !draw.chance(UNANNOUNCED_SHARE)
         {
             self.relocate(group).await;
         }
-    }
-
-    /// The group whose members are to change: the one that stands alone, or one that is joined. The controllers would not
-    /// take new addresses for a group that has left, although other groups may still have to pull its shards.
-    fn changing(&self, draw: &mut Draw) -> Option<Place> {
-        // The shrinker may remove the spare nodes, and the oracles then assume a fixed membership.
-        if self.world.plan.configuration.cluster.spares == 0 {
-            return None;
-        }
-        if !self.world.is_sharded() {
-            return Some(Place::Alone);
-        }
-        let joined: Vec<GroupId> = self.world.watcher.latest_config()?.groups.into_keys().collect();
-        draw.pick(&joined).map(|group| Place::Group(*group))
     }
 
     async fn change_members_of(self: &Arc<Self>, place: Place, draw: &mut Draw) {
@@ -157,8 +144,26 @@ impl Operators {
     fn any_voter(&self, status: &Status, draw: &mut Draw) -> Option<NodeId> {
         let voters = status.members.iter().filter(|member| member.role == "voter");
         let voters: Vec<NodeId> = voters.map(|member| NodeId(member.id)).collect();
-        // A group does not contact a removed member. If that node lists only itself, an empty disk makes it bootstrap a new cluster.
-        let must_stay = |id| self.world.plans(ActionKind::DiskReplaced) && self.world.is_sole_founder(id);
-        draw.pick(&voters).copied().filter(|id| voters.len() > self.world.voters_min() && !must_stay(*id))
+        draw.pick(&voters).copied().filter(|id| may_leave(&self.world, *id, voters.len()))
     }
+}
+
+/// The group whose members are to change: the one that stands alone, or one that is joined. The controllers would not
+/// take new addresses for a group that has left, although other groups may still have to pull its shards.
+pub(crate) fn changing_group(world: &World, draw: &mut Draw) -> Option<Place> {
+    // The shrinker may remove the spare nodes, and the oracles then assume a fixed membership.
+    if world.plan.configuration.cluster.spares == 0 {
+        return None;
+    }
+    if !world.is_sharded() {
+        return Some(Place::Alone);
+    }
+    let joined: Vec<GroupId> = world.watcher.latest_config()?.groups.into_keys().collect();
+    draw.pick(&joined).map(|group| Place::Group(*group))
+}
+
+/// Whether `id` may leave a group that has this many `voters`.
+pub(crate) fn may_leave(world: &World, id: NodeId, voters: usize) -> bool {
+    // A group does not contact a removed member. If that node lists only itself, an empty disk makes it bootstrap a new cluster.
+    voters > world.voters_min() && !(world.plans(ActionKind::DiskReplaced) && world.is_sole_founder(id))
 }

@@ -1,4 +1,4 @@
-//! What a device costs that stalls or is slow.
+//! What a device costs that stalls, is slow or is nearly full.
 
 use std::time::Duration;
 
@@ -74,4 +74,39 @@ fn what_began_before_its_device_was_slow_takes_its_time() {
     let healthy = took([1, 1]);
     assert!(healthy >= 10, "took {healthy} ms");
     assert_eq!(took([100, 1]), healthy);
+}
+
+#[test]
+fn read_blocks_the_gate_of_its_node_only_if_it_misses_the_cache_during_a_stall() {
+    run(9, |disks| async move {
+        let store = open(&node()).await.expect("opens");
+        let net = eraft_sim_cluster::net::SimNet::new(9, Default::default());
+        net.wait_for_reads(disks.clone());
+        let waited = async || {
+            let began = TimeHandle::current().elapsed();
+            net.link().gate(NODE).await;
+            (TimeHandle::current().elapsed() - began).as_secs_f64().round()
+        };
+        disks.stall(NODE, Duration::from_secs(2));
+        get(&*store, "a");
+        disks.stall_reads(NODE, Duration::from_secs(2));
+        assert_eq!(waited().await, 0.0, "the cache has served the only read");
+        get(&*store, "a");
+        assert_eq!(waited().await, 2.0);
+    });
+}
+
+#[test]
+fn delete_fails_on_a_disk_without_space_for_its_key() {
+    run(10, |disks| async move {
+        for (free, fits) in [(1_000, true), (0, false)] {
+            let store = open(&node()).await.expect("opens");
+            disks.set_capacity(NODE, None);
+            store.write(put("a", "1")).await.expect("writes");
+            disks.set_capacity(NODE, Some(disks.bytes_used(NODE) + free));
+            let mut batch = eraft_machine::view::Batch::new();
+            batch.delete(b"a".to_vec());
+            assert_eq!(store.write(batch).await.is_ok(), fits, "{free} bytes are free");
+        }
+    });
 }

@@ -53,3 +53,28 @@ fn failing_calls_lose_the_request_or_the_reply_of_their_kind_until_the_fault_end
         });
     }
 }
+
+#[test]
+fn failing_methods_hang_until_the_fault_ends_and_spare_the_carried_streams() {
+    run(1, quiet(), |net| async move {
+        let (link, eraft_env::link::Party::Node(node)) = (net.link(), A) else { unreachable!() };
+        let faults = |service: &str| {
+            Vec::from_iter(
+                (0..20).filter_map(|it| link.0.call_fault(node, &format!("/eraft.{service}/M{it}"))),
+            )
+        };
+        net.watch_calls();
+        assert!(faults("Admin").is_empty());
+        net.fail_calls(
+            "f",
+            vec![A],
+            (CallKind::Seen, CallFailure::LostReply),
+            &mut Draws::new(0, "test").draw("", 0, 0),
+        );
+        let mut failed = faults("Admin");
+        assert!((1..20).contains(&failed.len()) && failed[0].is_executed && faults("Raft").is_empty());
+        assert!(timeout(millis(5_000), &mut failed[0].reset).await.is_err());
+        net.stop_failing_calls("f");
+        assert!(timeout(millis(1), &mut failed[0].reset).await.is_ok() && faults("Admin").is_empty());
+    });
+}

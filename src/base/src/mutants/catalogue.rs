@@ -396,6 +396,9 @@ catalogue! {
     MembersQuorumUnchecked = "members"."quorum_unchecked", caught by "sim.liveness" at [Simulation],
         "A leader removes a voter because the others responded recently, although one has just failed.",
         seen in "this project: the group took no writes until the failed member returned";
+    MembersReportedEarly = "members"."reported_early", caught by "admin.members" at [Simulation],
+        "`eraft member` reports a change as soon as the leader has appended it, so the operator may stop a node that is still needed.",
+        seen in "this project, up to release 0.1.8";
 
     CtrlerHashOrder = "ctrler"."rebalance_by_hash_order", caught by "ctrler.deterministic"
         at [Unit, Core, Simulation],
@@ -526,16 +529,16 @@ catalogue! {
         "A replica whose state hash differs from the majority's is reported, but keeps its state.",
         seen in "no public report known";
 
-    UpgradeHoldIgnored = "upgrade"."hold_ignored", caught by "raft.state_machine_safety" at [Unit],
+    UpgradeHoldIgnored = "upgrade"."hold_ignored", caught by "admin.upgrade" at [Unit, Simulation],
         "A group finishes a held upgrade as soon as all members run the new release, so none can return to the previous one.",
         seen in "this project: the last restart of a rolling upgrade could not be undone";
-    UpgradeHoldNotDurable = "upgrade"."hold_not_durable", caught by "raft.state_machine_safety" at [Unit],
+    UpgradeHoldNotDurable = "upgrade"."hold_not_durable", caught by "admin.upgrade" at [Unit, Simulation],
         "The hold of an upgrade is not persisted, so a restart without the flag finishes the upgrade.",
         seen in "no public report known";
-    UpgradeHoldNotShared = "upgrade"."hold_not_shared", caught by "raft.state_machine_safety" at [Unit],
+    UpgradeHoldNotShared = "upgrade"."hold_not_shared", caught by "admin.upgrade" at [Unit, Simulation],
         "Only the member that was started with the hold stores it, so the upgrade finishes once that member or its disk is gone.",
         seen in "this project, up to release 355b9a68";
-    UpgradeHeldAfterFinish = "upgrade"."held_after_finish", caught by "sim.liveness" at [Unit],
+    UpgradeHeldAfterFinish = "upgrade"."held_after_finish", caught by "admin.upgrade" at [Unit, Simulation],
         "A node that is restarted with the flag holds an upgrade that its group has already finished.",
         seen in "no public report known";
     FencingPeerIdUnchecked = "fencing"."peer_id_unchecked", caught by "fencing.foreign" at [Simulation],
@@ -679,7 +682,7 @@ catalogue! {
     LeaseGuardsPostponeExpiry = "lease"."guards_postpone_expiry", caught by "lease.expires" at [Unit],
         "Transactions keep locking a key that is due, so it never expires.",
         seen in "this project: a key of 4 s lasted 23 s under guarded writes";
-    LeaseKeptByOtherWriter = "lease"."kept_by_other_writer", caught by "txn.serializable" at [Unit],
+    LeaseKeptByOtherWriter = "lease"."kept_by_other_writer", caught by "txn.serializable" at [Unit, Simulation],
         "A put that keeps a key's deadline also keeps its lease, so a former holder writes under its successor's lock.",
         seen in "this project: the clients' `update` in release 0.1.8";
     LeaseLastWaiterFirst = "lease"."last_waiter_first", caught by "txn.locks_end" at [Simulation],
@@ -703,12 +706,15 @@ catalogue! {
     BackupDeadlineDropped = "backup"."deadline_dropped", caught by "admin.backup" at [Simulation],
         "A backup omits the deadlines of keys, so a restore makes them permanent.",
         seen in "this project: imports made expiring keys permanent";
-    BackupRestoreOverwritesNewKey = "backup"."restore_overwrites_new_key", caught by "admin.backup" at [Unit],
+    BackupRestoreOverwritesNewKey = "backup"."restore_overwrites_new_key", caught by "admin.backup" at [Unit, Simulation],
         "A restore of missing keys writes unconditionally after its check, and overwrites a key that was created in between.",
         seen in "no public report known";
-    BackupRestoreRevivesExpired = "backup"."restore_revives_expired", caught by "admin.backup" at [Unit],
+    BackupRestoreRevivesExpired = "backup"."restore_revives_expired", caught by "admin.backup" at [Unit, Simulation],
         "A restore counts a key's remaining time to live from the restore, so keys that have expired since the save return.",
         seen in "this project: release 0.1.8";
+    BackupResumeDropsConsent = "backup"."resume_drops_consent", caught by "admin.copies" at [Simulation],
+        "The options that resume a restore into the saved cluster lack `into_existing`, so the cluster refuses them.",
+        seen in "this project: the library's `RestoreError::resume`";
     FencingCheckFailsOpen = "fencing"."check_fails_open", caught by "fencing.guards" at [Simulation],
         "A group accepts any group's part in a shard handover if the controllers do not answer.",
         seen in "no public report known";
@@ -770,10 +776,10 @@ catalogue! {
     ClientStuckLeaderAwaited = "client"."stuck_leader_awaited", caught by "availability.clients" at [Unit],
         "A client waits until its deadline for a node that claims to lead, although another member has succeeded it.",
         seen in "no public report known";
-    ClientDeletionIgnoresUnanswered = "client"."deletion_ignores_unanswered", caught by "kv.linearizable" at [Unit],
+    ClientDeletionIgnoresUnanswered = "client"."deletion_ignores_unanswered", caught by "kv.prefix_deletion" at [Unit, Simulation],
         "An interrupted deletion by prefix does not count its unanswered requests, and reports fewer keys than are gone.",
         seen in "this project: the command reported 0 keys although 4,096 were gone";
-    ClientDeletionSkipsFailedBatch = "client"."deletion_skips_failed_batch", caught by "kv.linearizable" at [Unit],
+    ClientDeletionSkipsFailedBatch = "client"."deletion_skips_failed_batch", caught by "kv.prefix_deletion" at [Unit, Simulation],
         "A deletion by prefix continues after a batch that has failed, and succeeds although keys remain.",
         seen in "no public report known";
 

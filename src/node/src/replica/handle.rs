@@ -523,18 +523,24 @@ impl<M> Handle<M> {
         self.context.membership_state.holds_upgrade()
     }
 
+    /// The latest log version that this replica can apply.
+    pub(crate) fn supported_version(&self) -> LogVersion {
+        LogVersion::supported_by(&self.context.surroundings)
+    }
+
     /// Records this release's log version for the group, which ends the holds of all members.
     pub(crate) async fn finish_upgrade(&self, deadline: Moment) -> Result<(), FinishError> {
-        if LogVersion(self.identities().log_version) >= LogVersion::CURRENT {
+        let supported = self.supported_version();
+        if LogVersion(self.identities().log_version) >= supported {
             return Ok(());
         }
         if self.leadership.term().is_none() {
             return Err(FinishError::NotLeader);
         }
-        if let Some(node) = self.context.membership_state.members_without(LogVersion::CURRENT).first() {
+        if let Some(node) = self.context.membership_state.members_without(supported).first() {
             return Err(FinishError::NotUpgraded(*node));
         }
-        let news = Identities { group: None, cluster: None, log_version: LogVersion::CURRENT.0 };
+        let news = Identities { group: None, cluster: None, log_version: supported.0 };
         if self.propose_identities(news, deadline).await { Ok(()) } else { Err(FinishError::Uncommitted) }
     }
 
@@ -542,16 +548,15 @@ impl<M> Handle<M> {
     /// holds the upgrade.
     pub(crate) async fn adopt_identity(self) {
         let Context { membership_state, surroundings, .. } = &*self.context;
-        let identities = draw(surroundings, membership_state.id());
+        let (identities, supported) = (draw(surroundings, membership_state.id()), self.supported_version());
         loop {
             self.leadership.begin().await;
             let own = self.identities();
-            if own.of_group().id != 0 && LogVersion(own.log_version) >= LogVersion::CURRENT {
+            if own.of_group().id != 0 && LogVersion(own.log_version) >= supported {
                 return;
             }
             let group = identities.group.filter(|_| own.of_group().id == 0);
-            let log_version =
-                if membership_state.may_upgrade_to(LogVersion::CURRENT) { LogVersion::CURRENT.0 } else { 0 };
+            let log_version = if membership_state.may_upgrade_to(supported) { supported.0 } else { 0 };
             let news = Identities { group, cluster: None, log_version };
             // Members that have not applied the entry yet are recognized by their store IDs.
             if own.merged(news) != own && membership_state.has_records() {

@@ -216,7 +216,7 @@ impl JoiningNode {
             role: NodeRole::Waiting.name().to_owned(),
             group: if let Service::Shard(group) = self.setup.identity.service { group.0 } else { 0 },
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            log_version_max: LogVersion::CURRENT.0,
+            log_version_max: LogVersion::supported_by(&self.setup.surroundings).0,
             notice: self.waiting(),
             ..Status::default()
         }

@@ -4,6 +4,7 @@
 //! Each release has a version of its own, even if it adds no entries. A group finishes an upgrade by recording that version, and an
 //! operator can hold the upgrade to postpone that. The version therefore also guards new formats of files and backups.
 
+use eraft_env::Env;
 use eraft_machine::ctrler::LOG_VERSION_REPORTS;
 use eraft_machine::txn::LOG_VERSION_KEEP_TTL;
 
@@ -12,7 +13,7 @@ pub(crate) const UPGRADE_PATH: &str = "finish an upgrade of the cluster to 0.1.8
 
 /// A version of the log entry format. The constants name it by what it has added; 0 is the first release.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct LogVersion(pub u32);
+pub struct LogVersion(pub u32);
 
 impl LogVersion {
     /// The jump of versions after a forced recovery or a restore.
@@ -31,4 +32,9 @@ impl LogVersion {
     pub const PREVIOUS: Self = Self(12);
     /// The version of this release.
     pub const CURRENT: Self = Self(13);
+
+    /// The latest version that a node can apply. Only a simulated node can be below [`Self::CURRENT`].
+    pub fn supported_by(node: &Env) -> Self {
+        if node.buggify.is_previous_release() { Self::PREVIOUS } else { Self::CURRENT }
+    }
 }

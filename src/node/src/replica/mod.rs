@@ -71,7 +71,8 @@ pub(crate) use event::Recipient;
 pub use handle::Handle;
 pub use identity::{Identity, RECOVERED, Service, cluster_name};
 pub use leadership::Leadership;
-pub(crate) use log_version::{LogVersion, UPGRADE_PATH};
+pub use log_version::LogVersion;
+pub(crate) use log_version::UPGRADE_PATH;
 pub(crate) use machine::{AnyAnswer, AnyMachine, AnyQuery, AnyReply, DynMachine, Typed};
 pub(crate) use membership::fencing::file as group_file;
 pub use node_list::NodeList;
@@ -175,7 +176,8 @@ impl<M> Replica<M> {
         start: impl FnOnce(Setup, Arc<MembershipState>, mpsc::Receiver<Event>) -> Start,
     ) -> Self {
         let run = setup.surroundings.draws.own_site("run", setup.identity.id.0).next().between(1, u64::MAX);
-        let membership_state = Arc::new(MembershipState::new(core.with_run_id(run)));
+        let core = core.with_run_id(run).supporting(LogVersion::supported_by(&setup.surroundings));
+        let membership_state = Arc::new(MembershipState::new(core));
         let (events, inbox) = mpsc::channel(setup.options.inbox_capacity);
         let context = Arc::new(Context {
             identity: setup.identity.clone(),

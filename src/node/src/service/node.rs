@@ -310,7 +310,11 @@ async fn run(node: ErasedNode<'_>) -> Result<(), NodeError> {
         .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX);
     #[cfg(not(madsim))]
     let sessions = shared.clone();
-    let router = server()
+    #[cfg(not(madsim))]
+    let server = server();
+    #[cfg(madsim)]
+    let server = server(shared.surroundings.link.clone(), id);
+    let router = server
         .add_service(for_peers(raft_server))
         .add_service(for_peers(FoundingServer::new(handle.raft_service())))
         .add_service(for_clients(kv_server))

@@ -64,7 +64,7 @@ async fn check_way_back(volume: &dyn Volume, record: GroupRecord) -> Result<(), 
 /// Refuses a data directory whose log this release might misapply, and logs a hold.
 pub(super) fn check_start(handle: &Handle, node: NodeId) -> Result<(), NodeError> {
     let recorded = handle.identities().log_version;
-    let supported = LogVersion::CURRENT.0;
+    let supported = handle.supported_version().0;
     if recorded > supported {
         return Err(NodeError::Options(format!(
             "cannot start {node}: its group has finished an upgrade to log version {recorded}, but this release supports only \

@@ -82,7 +82,7 @@ pub(super) fn verify_chain(chain: &Chain, reporter: &Reporter) -> Result<(), Err
 
 /// The options of [`prune`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
+#[cfg_attr(not(madsim), non_exhaustive)]
 pub struct PruneOptions {
     /// The retention period. Newer backups, and the files they depend on, are kept. The default is 7 days.
     pub keep: Duration,

@@ -43,7 +43,7 @@ const YEAR_9999_MS: u64 = 253_402_300_799_999;
 
 /// The options of a [`Restore`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
+#[cfg_attr(not(madsim), non_exhaustive)]
 pub struct RestoreOptions {
     /// Whether the cluster may already have keys. Keys in the backup are overwritten, and other keys are kept.
     pub into_existing: bool,
@@ -314,7 +314,8 @@ impl Restore {
                 resume.skip += loader.position();
             }
             // Keys after the failed one may already have been written, so the cluster may not be empty.
-            resume.into_existing |= resume.skip == 0;
+            resume.into_existing = resume.skip == 0
+                || mutate!(self.connection.mutants, resume.into_existing, BackupResumeDropsConsent => false);
         }
         RestoreError { cause, counts, path: self.chain.newest().path.clone(), resume }
     }

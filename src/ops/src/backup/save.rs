@@ -63,7 +63,7 @@ pub(super) const CLOCK_SKEW_MAX_MS: u64 = 60_000;
 
 /// The options of [`save`]. All but `compression` apply only to a save into a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
+#[cfg_attr(not(madsim), non_exhaustive)]
 pub struct SaveOptions {
     /// Whether to save a full backup even if an incremental backup is possible.
     pub full: bool,

@@ -15,6 +15,7 @@ use crate::rpc::{self, dial, is_refusal, refused_by_all};
 use crate::status::behind;
 use crate::{Cluster, Connection, Event, Reporter};
 use eraft_base::addresses::ADDRESSES_MAX;
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::NodeId;
 use eraft_base::untrusted::escaped;
 use eraft_env::Env;
@@ -58,6 +59,7 @@ pub struct Group {
     reported: String,
     report_from: Moment,
     before_action: BeforeAction,
+    mutants: Mutants,
 }
 
 impl Group {
@@ -67,7 +69,7 @@ impl Group {
         let (cluster_id, around) = (connection.expected_name(), connection.surroundings.clone());
         let group =
             Self::at(connection.addresses(), cluster_id, connection.timeout, around, reporter.clone());
-        Ok(Self { before_action: connection.before_action.clone(), ..group })
+        Ok(Self { before_action: connection.before_action.clone(), mutants: connection.mutants, ..group })
     }
 
     /// Prepares to work on the group that the nodes at `known` belong to.
@@ -79,7 +81,7 @@ impl Group {
         reporter: Reporter,
     ) -> Self {
         let report_from = around.clock.now().after(REPORT_AFTER);
-        let (pin, seen, statuses, reported, before_action) = Default::default();
+        let (pin, seen, statuses, reported, before_action, mutants) = Default::default();
         Self {
             around,
             cluster_id,
@@ -92,6 +94,7 @@ impl Group {
             reported,
             report_from,
             before_action,
+            mutants,
         }
     }
 
@@ -215,7 +218,7 @@ impl Group {
             }
             let (term, commit) = (status.term, status.commit);
             let first = proposed.take().filter(|it| it.term == term).unwrap_or(status);
-            if first.log_last <= commit {
+            if mutate!(self.mutants, first.log_last <= commit, MembersReportedEarly => true) {
                 return Ok(first);
             }
             proposed = Some(first);

@@ -32,7 +32,7 @@ use eraft_proto::status::MemberRole;
 
 /// The options of a membership change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
+#[cfg_attr(not(madsim), non_exhaustive)]
 pub struct ChangeOptions {
     /// Whether to proceed even if the reachable members cannot form a quorum afterwards.
     pub force: bool,

@@ -35,7 +35,7 @@ pub enum Metric {
 
 /// The options of [`Plan::new`] and [`Balancer`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
+#[cfg_attr(not(madsim), non_exhaustive)]
 pub struct RebalanceOptions {
     /// The quantity to balance.
     pub metric: Metric,

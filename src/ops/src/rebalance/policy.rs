@@ -23,7 +23,7 @@ const FILL_MAX: f64 = 0.8;
 
 /// The options of a [`Scaler`](super::Scaler).
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
+#[cfg_attr(not(madsim), non_exhaustive)]
 pub struct ScaleOptions {
     /// The only groups that may be added or removed, with their addresses. They join in this order and leave in reverse.
     pub standby: Vec<(GroupId, Addresses)>,

@@ -1,6 +1,7 @@
 //! The capacity of a disk, which all of its stores and files share. A disk has no limit until it is given one.
 //!
-//! A store takes the bytes of its keys and values, so overwritten and deleted pairs free their space immediately.
+//! A store takes the bytes of its keys and values. As in LevelDB, a batch is appended first, so it needs space for all of its keys
+//! and values, also if it only overwrites or deletes. The old pairs are then freed immediately, as if a compaction had followed.
 
 use std::collections::BTreeMap;
 
@@ -36,11 +37,10 @@ impl State {
         let (Some(capacity), Work::Write { store, batch }) = (self.capacity.bytes, work) else {
             return false;
         };
-        let growth = self.growth(store, batch);
-        let overflows = growth > 0 && self.bytes_used() + growth > capacity;
+        let overflows = self.bytes_used() + work.bytes() > capacity;
         if overflows {
             self.counters.full += 1;
-            let size = self.stores.get(store).map_or(0, |stored| stored.bytes) + growth;
+            let size = self.stores.get(store).map_or(0, |stored| stored.bytes) + self.growth(store, batch);
             self.capacity.overflowed.insert(store.clone(), size);
         }
         overflows

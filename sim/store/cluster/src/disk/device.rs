@@ -203,6 +203,9 @@ pub(super) struct State {
     /// When the operation at the head of the queue completes.
     pub(super) head_due: Duration,
     pub(super) stalled_until: Duration,
+    /// A read before this time misses the cache, and blocks the node's event loop until then.
+    pub(super) cold_until: Duration,
+    pub(super) blocked_until: Duration,
     pub(super) slowness: Option<u32>,
     /// The time that is added to every operation. Healing does not remove it.
     pub(super) added: Duration,
@@ -231,6 +234,11 @@ impl Device {
 
     pub(super) fn writes_so_far(&self) -> u64 {
         self.state.lock().counters.writes
+    }
+
+    /// The time for which a read still blocks the node. This completes no operation, so asking changes no run.
+    pub(super) fn blocked_for(&self) -> Duration {
+        self.state.lock().blocked_until.saturating_sub(self.time.elapsed())
     }
 
     pub(super) fn has_capacity(&self) -> bool {
@@ -382,8 +390,9 @@ impl Device {
         Ok(())
     }
 
-    /// Whether this read fails by a fault.
+    /// Notes a read, and returns whether it fails by a fault.
     pub(super) fn read_fails(&self, state: &mut State, store: &str) -> bool {
+        state.blocked_until = state.cold_until;
         if state.wrongs.is_empty() {
             return false;
         }

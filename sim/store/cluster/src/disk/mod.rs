@@ -11,7 +11,8 @@
 //! lost writes therefore look the same to the store's user, but they are counted separately.
 //!
 //! Faults are injected at run time and counted when they affect an operation: slowness, stalls, a full disk,
-//! read and write errors, corruption and bit rot. A stall blocks the device, not the node's tasks.
+//! read and write errors, corruption and bit rot. A stall blocks the device, not the node's tasks. Reads cannot wait,
+//! so one that misses the cache during a stall returns, and the network's gate then holds the node's event loop until the stall ends.
 //!
 //! Every random choice is a function of the seed, the node and the operation number.
 
@@ -183,6 +184,18 @@ impl DiskSim {
     /// Stalls the device: it serves nothing for `duration`.
     pub fn stall(&self, node: NodeId, duration: Duration) {
         self.with(node, |device, state| device.stall(state, duration));
+    }
+
+    /// Makes the reads of the next `duration` miss the cache, so that they wait for its end.
+    pub fn stall_reads(&self, node: NodeId, duration: Duration) {
+        self.with(node, |device, state| {
+            state.cold_until = state.cold_until.max(device.time.elapsed() + duration)
+        });
+    }
+
+    /// The time for which a read still blocks the event loop of `node`.
+    pub fn blocked_for(&self, node: NodeId) -> Duration {
+        self.device(node).blocked_for()
     }
 
     /// Makes writes to the store or file `target` (`None`: to anything) fail with I/O errors.

@@ -65,6 +65,7 @@ impl Device {
             Death::Power | Death::Torn => state.counters.power_losses += 1,
         }
         state.incarnation += 1;
+        state.blocked_until = Duration::ZERO;
         for stored in state.stores.values_mut() {
             (stored.open, stored.poison) = (false, None);
         }
@@ -99,6 +100,7 @@ impl Device {
     pub(super) fn heal(&self, state: &mut State) {
         let now = self.time.elapsed();
         state.wrongs.clear();
+        (state.cold_until, state.blocked_until) = Default::default();
         self.slow(state, 1);
         if state.stalled_until > now {
             let left = state.stalled_until - now;

@@ -3,18 +3,30 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use eraft_env::link::{Channel, Party, Route};
-use eraft_env::random::Draw;
+use eraft_base::types::NodeId;
+use eraft_env::link::{CallFault, Channel, Party, Route};
+use eraft_env::random::{Draw, Draws};
 use eraft_proto::kv::{self, request::Operation};
+use eraft_sim_oracles::observer::logs;
 use eraft_sim_plan::scenario::fault::{CallFailure, CallKind};
+use eraft_sim_plan::scenario::places;
+use eraft_sim_pure::timeline::REMARK;
+use tokio::sync::oneshot;
 
 use super::SimNet;
 use super::decisions::{decode, decode_request};
+
+/// The streams whose messages the network carries, and fails one by one.
+const CARRIED: [&str; 2] = ["Kv/", "Raft/"];
 
 struct Failing {
     receivers: Vec<Party>,
     kind: CallKind,
     failure: CallFailure,
+    /// Selects the methods of [`CallKind::Methods`].
+    methods: Draws,
+    /// The calls that hang until the fault ends, and drops these.
+    hanging: Vec<oneshot::Sender<()>>,
 }
 
 /// The calls of a network. Messages are decoded only in a run that plans this fault.
@@ -72,6 +84,33 @@ impl Calls {
 }
 
 impl SimNet {
+    /// Returns the failure of a gRPC call to `node`, if a fault selects its `path`.
+    pub(super) fn fault_of_method(&self, node: NodeId, path: &str) -> Option<CallFault> {
+        let state = &mut *self.shared.lock();
+        let method = path.rsplit_once('.')?.1;
+        if !state.calls.is_watching || CARRIED.iter().any(|service| method.starts_with(service)) {
+            return None;
+        }
+        state.calls.seen.insert(CallKind::Methods);
+        let fault = state.calls.faults.values_mut().find(|fault| {
+            fault.kind == CallKind::Methods
+                && fault.receivers.contains(&Party::Node(node))
+                && fault.methods.draw(method, 0, 0).chance(0.5)
+        })?;
+        state.ledger.counters.failed_calls += 1;
+        logs::note(
+            &places::name(node),
+            REMARK,
+            &format!("gets a call of {method}; such calls {}", fault.failure.describe()),
+        );
+        let (hanging, ended) = oneshot::channel();
+        fault.hanging.extend((fault.failure != CallFailure::Reset).then_some(hanging));
+        Some(CallFault {
+            is_executed: fault.failure != CallFailure::LostRequest,
+            reset: Box::pin(async { _ = ended.await }),
+        })
+    }
+
     /// Makes the network notice the kinds of calls, which [`Self::fail_calls`] needs.
     pub fn watch_calls(&self) {
         self.shared.lock().calls.is_watching = true;
@@ -87,7 +126,10 @@ impl SimNet {
     ) -> Option<CallKind> {
         let calls = &mut self.shared.lock().calls;
         let kind = if kind == CallKind::Seen { **draw.pick(&Vec::from_iter(&calls.seen))? } else { kind };
-        calls.faults.insert(fault.to_owned(), Failing { receivers, kind, failure });
+        let methods = Draws::new(draw.bits(), "methods");
+        calls
+            .faults
+            .insert(fault.to_owned(), Failing { receivers, kind, failure, methods, hanging: Vec::new() });
         Some(kind)
     }
 

@@ -51,12 +51,12 @@ mod wires;
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
 use eraft_base::types::NodeId;
-use eraft_env::link::{Frames, Hook, Link, Party, Route};
+use eraft_env::link::{CallFault, Frames, Hook, Link, Party, Route};
 use eraft_storage::BoxFuture;
 use madsim::time::{TimeHandle, sleep};
 use parking_lot::{Mutex, MutexGuard};
@@ -74,6 +74,7 @@ use eraft_sim_plan::scenario::fault::Decision;
 use eraft_sim_plan::scenario::{Direction, places};
 use eraft_sim_plan::scene::Stage;
 
+use crate::disk::DiskSim;
 use ends::{Inbound, Outbound};
 use event::name;
 use outage::Cut;
@@ -88,6 +89,8 @@ pub struct SimNet {
 
 struct Shared {
     state: Mutex<State>,
+    /// The disks, if their reads can block a node.
+    disk: OnceLock<Arc<DiskSim>>,
 }
 
 impl Shared {
@@ -100,7 +103,16 @@ impl SimNet {
     /// A network without partitions, inside a running madsim runtime.
     pub fn new(seed: u64, config: NetConfig) -> Self {
         let state = Mutex::new(State::new(seed, config, TimeHandle::current()));
-        Self { shared: Arc::new(Shared { state }) }
+        Self { shared: Arc::new(Shared { state, disk: OnceLock::new() }) }
+    }
+
+    /// Makes the gate of a node also wait for the reads that block on its `disk`.
+    pub fn wait_for_reads(&self, disk: Arc<DiskSim>) {
+        self.shared.disk.get_or_init(|| disk);
+    }
+
+    fn blocked_for(&self, node: NodeId) -> Duration {
+        self.shared.disk.get().map(|disk| disk.blocked_for(node)).unwrap_or_default()
     }
 
     /// The link to give to nodes and clients.
@@ -303,9 +315,19 @@ impl Hook for SimNet {
         Box::pin(Inbound::new(self.shared.clone(), frames))
     }
 
+    fn call_fault(&self, node: NodeId, method: &str) -> Option<CallFault> {
+        self.fault_of_method(node, method)
+    }
+
     fn gate(&self, node: NodeId) -> BoxFuture<()> {
         let net = self.clone();
-        Box::pin(async move { net.gate_of(Party::Node(node)).await })
+        Box::pin(async move {
+            // The disk may be healed sooner.
+            while !net.blocked_for(node).is_zero() {
+                sleep(net.blocked_for(node).min(Duration::from_millis(20))).await;
+            }
+            net.gate_of(Party::Node(node)).await;
+        })
     }
 
     /// The node at `address`. Nodes of different groups have different numbers here, so a number names one node.
@@ -314,6 +336,6 @@ impl Hook for SimNet {
     }
 
     fn is_paused(&self, node: NodeId) -> bool {
-        self.shared.lock().is_paused(Party::Node(node))
+        !self.blocked_for(node).is_zero() || self.shared.lock().is_paused(Party::Node(node))
     }
 }

@@ -16,6 +16,8 @@ mod other_cluster;
 mod outsiders;
 mod phase;
 mod recovery;
+mod releases;
+mod settings;
 mod stale;
 mod upkeep;
 mod wakeups;
@@ -102,6 +104,8 @@ pub struct World {
     nodes: Mutex<BTreeMap<NodeId, NodeState>>,
     /// Nodes that have rotten data, or had their disks replaced.
     pub rotten: Mutex<BTreeSet<NodeId>>,
+    /// The first members that have been upgraded.
+    upgraded: Mutex<BTreeSet<NodeId>>,
     pub delivered: Mutex<BTreeMap<ActionKind, u64>>,
     pub hits: Mutex<Vec<Hit>>,
     exits: mpsc::UnboundedSender<Exit>,
@@ -164,6 +168,7 @@ impl World {
             machines: Mutex::default(),
             nodes: Mutex::default(),
             rotten: Mutex::default(),
+            upgraded: Mutex::default(),
             delivered: Mutex::default(),
             hits: Mutex::default(),
             exits,

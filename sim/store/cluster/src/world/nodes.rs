@@ -7,25 +7,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use eraft_base::limits::Limit;
 use eraft_base::types::NodeId;
-use eraft_env::buggify::Buggify;
+use eraft_env::buggify::{Buggify, Point};
 use eraft_env::link::Party;
 use eraft_env::timers::Clock;
 use eraft_env::{BoxFuture, Env};
 use eraft_machine::StateMachine;
-use eraft_machine::ctrler::{CtrlerLimits, CtrlerMachine};
-use eraft_machine::kv::{KvLimits, KvMachine};
-use eraft_machine::session::SessionLimits;
+use eraft_machine::ctrler::CtrlerMachine;
+use eraft_machine::kv::KvMachine;
 use eraft_machine::shardkv::ShardMachine;
-use eraft_node::observe::Observer;
+use eraft_node::observe::{Both, Event, Observer};
 use eraft_node::replica::members::{Change, ChangeError};
-use eraft_node::replica::{Handle, Identity, Options, Service, TransferError};
+use eraft_node::replica::{Handle, Options, TransferError};
 use eraft_node::service::node::{Asked, Node, NodeOptions, serve_with};
 use eraft_node::service::recovery::force_new_group;
-use eraft_node::service::shardkv::{self, GroupOptions, LiveMigration, MigrationOptions};
+use eraft_node::service::{shardkv, upgrade};
 use eraft_proto::admin::Status;
-use eraft_raft as raft;
 use eraft_sim_oracles::observer::logs::with_node_log;
 use eraft_sim_oracles::observer::wording;
 use eraft_sim_plan::scenario::places::{self, Place};
@@ -37,18 +34,10 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use super::mistakes::Mistake;
 use super::outsiders::Outsider;
 use super::recovery::RECOVERED_NAME;
+use super::settings::SOLE_VOTER_BACKOFF_MS;
 use super::{World, latencies};
 use crate::disk::{DiskCounters, DiskSim};
 
-/// The times of a group's worker: how often it asks for configs linearizably, how long it waits for another group, and
-/// how long it pauses after a failure. They are shorter than in a real cluster, as all times of a run are.
-const CONFIG_POLL_MS: u64 = 1_000;
-const CALL_TIMEOUT_MS: u64 = 1_000;
-const BACKOFF_MS: (u64, u64) = (20, 500);
-/// How often the worker looks for tasks: the first value if entries were applied, the second in any case.
-const LOOK_MS: (u64, u64) = (20, 300);
-/// The pauses between the connection attempts of a node that lists only itself, and in a group that begins with one member.
-const SOLE_VOTER_BACKOFF_MS: (u64, u64) = (50, 150);
 /// The delay before a node that exited unexpectedly is restarted, as a service manager would do.
 const RESTART_AFTER: Duration = Duration::from_millis(300);
 
@@ -200,93 +189,6 @@ impl World {
             mistake: None,
         };
         self.nodes.lock().insert(id, state);
-    }
-
-    fn node_options(&self, place: Place, id: NodeId, nodes: &BTreeMap<NodeId, SocketAddr>) -> NodeOptions {
-        let cluster = &self.plan.configuration.cluster;
-        let bytes = |value: u64| usize::try_from(value).unwrap_or(usize::MAX);
-        let cluster_id = "simulated".to_owned();
-        let service = match place {
-            Place::Alone => Service::Kv,
-            Place::Ctrlers => Service::Ctrler,
-            Place::Group(group) => Service::Shard(group),
-        };
-        let identity = Identity { cluster_id, service, id, nodes: nodes.clone() };
-        let core = raft::Config::new(id);
-        // An only voter waits for claims for as long as its peers pause between two attempts. The default would take half of a dense run.
-        let has_sole_voter = self.first_members(place).len() == 1;
-        let reconnect_backoff_ms =
-            if has_sole_voter { SOLE_VOTER_BACKOFF_MS } else { Options::default().reconnect_backoff_ms };
-        NodeOptions {
-            raft: raft::Config {
-                append_entries_max: bytes(cluster.append_entries_max),
-                append_bytes_max: bytes(cluster.append_bytes_max),
-                window: raft::Window { appends_max: bytes(cluster.appends_in_flight_max), ..core.window },
-                uncommitted_bytes_max: bytes(cluster.uncommitted_bytes_max),
-                uncommitted_entries_max: cluster.uncommitted_entries_max,
-                mutants: self.mutants,
-                ..core
-            },
-            replica: Options {
-                heartbeat_ms: self
-                    .model
-                    .nodes
-                    .get(&id)
-                    .and_then(|own| own.heartbeat_ms)
-                    .unwrap_or(cluster.heartbeat_ms),
-                election_timeout_ms: self.model.election_timeout_ms_of(id, cluster),
-                apply_flush_ms: cluster.apply_flush_ms,
-                apply_overlay_bytes_max: bytes(cluster.apply_overlay_bytes_max),
-                log_bytes_max: bytes(cluster.log_bytes_max),
-                peer_silence_ms: cluster.peer_silence_ms,
-                reconnect_backoff_ms,
-                snapshot_chunk_bytes_max: bytes(cluster.snapshot_chunk_bytes),
-                quota_bytes: cluster.quota_bytes,
-                snapshot_hold_ms: Limit::SnapshotHold.of(Options::default().snapshot_hold_ms),
-                compare_every_ms: Limit::CompareInterval.lowered().map_or(0, u64::from),
-                inbox_batch_max: Limit::InboxBatch.of(Options::default().inbox_batch_max),
-                ..Options::default()
-            },
-            identity,
-        }
-    }
-
-    fn session_limits(&self) -> SessionLimits {
-        let cluster = &self.plan.configuration.cluster;
-        SessionLimits {
-            sessions_max: cluster.sessions_max,
-            session_idle_ms: cluster.session_idle_ms,
-            session_idle_entries: cluster.session_idle_entries,
-            ..SessionLimits::default()
-        }
-    }
-
-    pub(crate) fn kv_machine(&self, id: NodeId) -> KvMachine {
-        let limits = KvLimits { sessions: self.session_limits(), ..KvLimits::default() };
-        let limits = self.limits_of(id, limits);
-        KvMachine::new(limits, self.mutants.in_process(id.0))
-            .expect("the scenario's bounds are the machine's")
-    }
-
-    fn group_options(&self, node: NodeOptions) -> GroupOptions {
-        let ctrlers = self.nodes_of(Place::Ctrlers).into_iter().map(|id| (id, places::address(id))).collect();
-        let limits = KvLimits { sessions: self.session_limits(), ..KvLimits::default() };
-        let limits = self.limits_of(node.identity.id, limits);
-        let migration = MigrationOptions {
-            config_poll_ms: CONFIG_POLL_MS,
-            call_timeout_ms: CALL_TIMEOUT_MS,
-            backoff_ms: BACKOFF_MS,
-            look_ms: LOOK_MS,
-            ..MigrationOptions::default()
-        };
-        GroupOptions { node, limits, ctrlers, migration }
-    }
-
-    /// `process` is a number that no other start of any node has.
-    fn ctrler_machine(&self, process: u64) -> CtrlerMachine {
-        let history_configs = Limit::ConfigHistory.of(CtrlerLimits::default().history_configs);
-        let limits = CtrlerLimits { sessions: self.session_limits(), history_configs };
-        CtrlerMachine::new(limits, self.mutants.in_process(process))
     }
 
     /// The clock of a node that was started.
@@ -554,6 +456,17 @@ impl World {
     }
 }
 
+/// Makes a node measure durations, as it does for its metrics.
+struct Metrics;
+
+impl Observer for Metrics {
+    fn observe(&self, _: NodeId, _: &Event<'_>) {}
+
+    fn wants_times(&self) -> bool {
+        true
+    }
+}
+
 /// What each process of a node starts with.
 #[derive(Clone)]
 struct Start {
@@ -593,7 +506,8 @@ impl Start {
             // Another cluster must get an ID, or no node could tell it from this one.
             buggify: match world.outsider(id) {
                 Some(Outsider::Foreign) => Buggify::default(),
-                _ => Buggify::new(world.points.clone(), Party::Node(id)),
+                _ => Buggify::new(world.points.clone(), Party::Node(id))
+                    .of_release(world.has_previous_release(id)),
             },
             // Every start has other draws, as a real process would.
             draws: crate::reseed::draws(self.seed, &format!("{id} start {incarnation}")),
@@ -612,15 +526,26 @@ impl Start {
         } else {
             world
         };
+        let world = if world.has_hold_flag(id) {
+            drop(world);
+            if let Err(error) = upgrade::hold(&*volume).await {
+                let _ = self.exits.send(Exit { node: id, incarnation, why: error.to_string() });
+                return;
+            }
+            let Some(world) = self.world.upgrade() else { return };
+            world
+        } else {
+            world
+        };
         let (mut asked, shutdown) = match world.supervisor() {
             Some(supervisor) => supervisor.start_process(id, &mut self.options.replica),
             None => (Asked::default(), Box::pin(std::future::pending()) as BoxFuture<()>),
         };
         asked.listen = listen;
         asked.data_lost |= world.survives_without_data(id);
-        if world.model.has_blocking_migration {
-            asked.live_migration = Arc::new(LiveMigration::new(false, 100));
-        }
+        let asked = world.asked(asked);
+        let has_metrics = surroundings.buggify.forces(Point::Metrics);
+        let watcher = if has_metrics { Arc::new(Both(watcher, Metrics)) } else { watcher };
         let observer = with_node_log(self.options.identity.service, watcher);
         let (options, ctrlers) = (self.options, None);
         let result = match Place::of(id) {

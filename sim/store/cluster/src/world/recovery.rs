@@ -123,7 +123,7 @@ impl World {
     }
 
     /// The identity file of `id`, read from its disk.
-    fn record_of(&self, id: NodeId) -> GroupRecord {
+    pub fn record_of(&self, id: NodeId) -> GroupRecord {
         self.record_in(id, "group")
     }
 

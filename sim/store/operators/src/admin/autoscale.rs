@@ -68,6 +68,17 @@ pub(super) struct State {
 /// The latest config, and whether its migrations had finished, at the moment when an operator's checks passed.
 type Checked = Arc<Mutex<Option<(ConfigNum, Result<(), Statement>)>>>;
 
+fn rebalance_options(draw: &mut Draw) -> RebalanceOptions {
+    RebalanceOptions {
+        metric: draw
+            .pick(&[Metric::Requests, Metric::Requests, Metric::Bytes, Metric::Both])
+            .copied()
+            .unwrap_or_default(),
+        threshold_percent: draw.between(1, 30) as u32,
+        moves_max: draw.between(1, 4) as usize,
+    }
+}
+
 impl Admin {
     /// Kills one of the scalers or the rebalancer if it is running, and starts it.
     pub(super) async fn restart_a_scaler(self: Arc<Self>, mut order: Order) -> bool {
@@ -135,23 +146,42 @@ impl Admin {
     }
 
     fn start_scaler(self: &Arc<Self>, number: u64) {
-        let mut options = ScaleOptions::default();
-        for group in (1..self.world.plan.configuration.cluster.groups).map(places::group) {
+        let standby = (1..self.world.plan.configuration.cluster.groups).map(places::group).map(|group| {
             let nodes = self.world.nodes_of(Place::Group(group)).into_iter();
             let addresses: Vec<_> = nodes.map(|id| places::address(id).to_string()).collect();
-            options.standby.push((group, addresses.join(",").parse().expect("the addresses differ")));
-        }
-        options.group_requests = NonZeroU64::new(GROUP_REQUESTS);
-        // The operators of these faults start and stop whole groups themselves.
-        options.stops_groups = ![OpsRecover, OpsDataLost].into_iter().any(|kind| self.world.plans(kind));
-        (options.window, options.scale_in_after, options.command_timeout) = (WINDOW, WINDOW, TIMEOUT);
+            (group, addresses.join(",").parse().expect("the addresses differ"))
+        });
+        let mut draw = self.world.draws.draw("scaler capacity", self.serial(), 0);
         // The other clients of a combined scenario hide the changes of the load, and its other operators leave little time
         // between two configs. So each scaler there finds the load always high or always low, and decides quickly.
-        if !self.is_about_autoscaling() {
-            let is_low = self.world.draws.draw("scaler capacity", self.serial(), 0).chance(0.6);
-            options.group_requests = NonZeroU64::new(if is_low { 1_000_000 } else { 1 });
-            (options.window, options.scale_in_after) = (WINDOW / 4, WINDOW / 4);
-        }
+        let is_steady = self.is_about_autoscaling();
+        let capacity = NonZeroU64::new(if is_steady {
+            GROUP_REQUESTS
+        } else if draw.chance(0.6) {
+            1 << 30
+        } else {
+            1
+        });
+        let (window, counts_bytes) =
+            (if is_steady { WINDOW } else { WINDOW / 4 }, !is_steady && draw.chance(0.3));
+        let starts_groups = is_steady || self.world.draws.draw("scalers start groups", 0, 0).chance(0.75);
+        // The operators of these faults start and stop whole groups themselves.
+        let stops_groups =
+            starts_groups && ![OpsRecover, OpsDataLost].into_iter().any(|kind| self.world.plans(kind));
+        let mut options = ScaleOptions {
+            standby: standby.collect(),
+            group_requests: capacity.filter(|_| !counts_bytes),
+            group_bytes: capacity.filter(|_| counts_bytes),
+            window,
+            scale_in_after: window,
+            command_timeout: TIMEOUT,
+            starts_groups,
+            stops_groups,
+            // Such a scaler would not start the groups that another one has stopped.
+            dry_run: !is_steady && !stops_groups && draw.chance(0.2),
+            rebalance: if is_steady { RebalanceOptions::default() } else { rebalance_options(&mut draw) },
+        };
+        let is_dry_run = options.dry_run;
         // The two scalers prefer different groups, so that their changes conflict.
         if number == 1 {
             options.standby.reverse();
@@ -168,6 +198,8 @@ impl Admin {
                     Ok(decisions) => {
                         for decision in decisions {
                             admin.world.watcher.note(&name, "scaler.decision", &format!("{decision:?}"));
+                            let has_acted = is_dry_run && decision.applied.is_some();
+                            admin.verify_scaling(has_acted.then(|| "a dry run changes the config".into()));
                             admin.check_decision(&decision, &checked);
                             admin.check_receivers(&decision, begun);
                         }
@@ -184,8 +216,8 @@ impl Admin {
 
     /// Applies every plan immediately, so that it often races with the scalers.
     fn start_rebalancer(self: &Arc<Self>) {
-        let (admin, mut options) = (self.clone(), RebalanceOptions::default());
-        options.metric = Metric::Requests;
+        let (admin, options) =
+            (self.clone(), rebalance_options(&mut self.world.draws.draw("rebalancer", self.serial(), 0)));
         self.world.watcher.remark("rebalancer", "starts or restarts");
         let task = self.as_operator(Box::pin(async move {
             loop {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use eraft_base::types::{ConfigNum, GroupId, Index, ShardId};
 use eraft_env::random::Draw;
 use eraft_env::timers::Clock;
-use eraft_ops::backup::{self, PruneOptions, SaveOptions, Saved};
+use eraft_ops::backup::{self, Compression, PruneOptions, SaveOptions, Saved};
 use eraft_ops::{Error, ErrorKind, Event, Reporter};
 use eraft_sim_oracles::observer::transactions::check_whole_after_losses;
 use eraft_sim_oracles::observer::wording;
@@ -32,6 +32,7 @@ use tokio::sync::{Mutex, Notify};
 
 use super::Admin;
 use super::journal::{Pairs, Stored, Write};
+use super::partial_restore::Backup;
 use super::{Order, ensure, while_operator};
 
 /// The fractions of saves that are forced to be full, that resume an interrupted save, that find the latest backup
@@ -40,8 +41,9 @@ const FULL_FRACTION: f64 = 0.15;
 const INTERRUPTED_FRACTION: f64 = 0.25;
 const CORRUPTED_FRACTION: f64 = 0.15;
 const PRUNED_FRACTION: f64 = 0.3;
-/// The retention period of pruning.
-const KEEP: Duration = Duration::from_millis(800);
+/// The retention periods of pruning, and the ages after which a series begins with a new full backup.
+const KEEP_MS: [u64; 3] = [0, 300, 800];
+const FULL_EVERY_MS: [u64; 3] = [600, 3_600_000, 3_600_000];
 
 /// Creates the directory for the backups of a run, if its plan has any. Call this outside the runtime, whose random
 /// numbers would give concurrent runs of a seed the same name.
@@ -74,7 +76,7 @@ impl Backups {
     }
 
     /// Removes the name of the temporary directory from a message, because a violation must be the same in every replay.
-    fn anonymized(&self, message: Statement) -> Statement {
+    pub(super) fn anonymized(&self, message: Statement) -> Statement {
         Statement::new(
             message.text().replace(&*self.root.to_string_lossy(), "DIR"),
             message.diagnosis().clone(),
@@ -128,7 +130,7 @@ impl Admin {
             Ok(mut latest) => self.extend_directory(&mut latest, draw).await,
             Err(_) => {
                 let file = backups.root.join(format!("{}.eraft", self.serial()));
-                self.save_and_restore(&file, &SaveOptions::default(), draw).await
+                self.save_and_restore(&file, &save_options(false, draw), draw).await
             }
         };
         let attempt = attempt.map_err(|message| backups.failure(message));
@@ -138,8 +140,6 @@ impl Admin {
 
     async fn extend_directory(&self, latest: &mut Option<PathBuf>, draw: &mut Draw) -> Attempt {
         let directory = self.backups.root.join("series");
-        let mut options = SaveOptions::default();
-        options.full = draw.chance(FULL_FRACTION);
         let corrupted = latest.take_if(|_| draw.chance(CORRUPTED_FRACTION));
         if let Some(file) = &corrupted {
             corrupt(file, draw)?;
@@ -149,15 +149,23 @@ impl Admin {
         // This backup may record the epoch from before a recent recovery, and the next one then needs `--new-cluster` too.
         let begun =
             if self.world.has_unannounced_recovery() { Duration::ZERO } else { self.world.time.elapsed() };
-        options.new_cluster = self.world.had_other_history(*self.backups.begun.lock());
+        let options = save_options(self.world.had_other_history(*self.backups.begun.lock()), draw);
+        let last_full_ms = last_full_ms(&directory);
+        let is_due = || {
+            last_full_ms.is_some_and(|saved_ms| {
+                Duration::from_millis(Clock::default().wall_ms().saturating_sub(saved_ms))
+                    >= options.full_every
+            })
+        };
+        let was_due = is_due();
         let saved = self.save_and_restore(&directory, &options, draw).await?;
         if let Some(file) = &corrupted {
             std::fs::remove_file(file).map_err(|error| format!("{}: {error}", file.display()))?;
         }
         let Ok(Saved { path, manifest, .. }) = &saved else { return Ok(saved) };
         let is_full = manifest.kind() == "full";
-        let must_be_full = options.full || options.new_cluster || corrupted.is_some();
-        ensure(is_full == must_be_full || (is_full && latest.is_none()), || {
+        let must_be_full = options.full || options.new_cluster || corrupted.is_some() || was_due;
+        ensure(is_full == must_be_full || (is_full && (latest.is_none() || is_due())), || {
             statement!(
                 "the backup {path} is {actual}, but must be {expected}",
                 path = path.display().to_string(),
@@ -167,7 +175,7 @@ impl Admin {
         })?;
         (*latest, *self.backups.begun.lock()) = (Some(path.clone()), begun);
         if draw.chance(PRUNED_FRACTION) {
-            prune(&directory, path)?;
+            prune(&directory, path, draw)?;
         }
         let verified = backup::verify(&directory, &Reporter::default()).map_err(|error| error.message)?;
         ensure(verified.errors.is_empty(), || {
@@ -192,6 +200,7 @@ impl Admin {
                 backup::save(&self.connect_to_cluster(), path, options, &Reporter::default()).await
             }
         };
+        let saved_at = begun..=self.world.time.elapsed();
         if Exemption::BackupDuringLoss.applies(self.world.has_lost_history(begun)) {
             return Ok(saved);
         }
@@ -221,7 +230,9 @@ impl Admin {
         } else {
             path
         };
-        let restored = self.restored(path, draw).await?;
+        let restored = self
+            .restored(path, &Backup { path: &saved.path, pairs: &expected, saved: saved_at }, draw)
+            .await?;
         check_contents(&expected, &restored)?;
         let values = restored.iter().map(|(key, stored)| (key.clone(), stored.value.clone())).collect();
         self.world
@@ -319,6 +330,24 @@ impl Admin {
     }
 }
 
+fn save_options(new_cluster: bool, draw: &mut Draw) -> SaveOptions {
+    SaveOptions {
+        full: draw.chance(FULL_FRACTION),
+        full_every: Duration::from_millis(draw.pick(&FULL_EVERY_MS).copied().unwrap_or_default()),
+        new_cluster,
+        compression: draw
+            .pick(&[Compression::None, Compression::Fast, Compression::Best])
+            .copied()
+            .unwrap_or_default(),
+    }
+}
+
+/// The time of the latest full backup in `directory`.
+fn last_full_ms(directory: &Path) -> Option<u64> {
+    let backups = backup::list(directory).ok()?.backups;
+    backups.iter().filter(|it| it.manifest.kind() == "full").map(|it| it.manifest.saved_ms).max()
+}
+
 /// Whether faults can explain an error of this `kind`, in a save that began under `first_config`.
 fn is_excusable(kind: ErrorKind, first_config: ConfigNum, last_without_groups: Option<ConfigNum>) -> bool {
     Exemption::BackupUnavailable.applies(match kind {
@@ -392,17 +421,18 @@ fn corrupt(file: &Path, draw: &mut Draw) -> Result<(), Statement> {
 }
 
 /// Prunes `directory`, which must keep its `latest` backup and all recent ones.
-fn prune(directory: &Path, latest: &Path) -> Result<(), Statement> {
-    let mut options = PruneOptions::default();
-    options.keep = KEEP;
+fn prune(directory: &Path, latest: &Path, draw: &mut Draw) -> Result<(), Statement> {
+    let keep = Duration::from_millis(draw.pick(&KEEP_MS).copied().unwrap_or_default());
+    let options = PruneOptions { keep, dry_run: draw.chance(0.2) };
     let before = backup::list(directory).map_err(|error| error.message)?.backups;
     let pruned = backup::prune(directory, &options, &Reporter::default()).map_err(|error| error.message)?;
     let now_ms = Clock::default().wall_ms();
     before.iter().try_for_each(|backup| {
-        let is_recent = Duration::from_millis(now_ms.saturating_sub(backup.manifest.saved_ms)) < KEEP;
+        let is_recent = Duration::from_millis(now_ms.saturating_sub(backup.manifest.saved_ms)) < keep;
         let is_removed = pruned.removed.contains(&backup.path);
         ensure(
-            is_removed != backup.path.exists() && !(is_removed && (is_recent || backup.path == latest)),
+            (is_removed && !options.dry_run) != backup.path.exists()
+                && !(is_removed && (is_recent || backup.path == latest)),
             || format!("pruning wrongly deleted or kept {}", backup.path.display()),
         )
     })

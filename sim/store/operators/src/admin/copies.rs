@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,18 +13,14 @@ use eraft_client::Store;
 use eraft_client::internal::*;
 use eraft_client::store::{Op, Transaction};
 use eraft_env::random::Draw;
-use eraft_ops::Reporter;
-use eraft_ops::backup::{Restore, RestoreOptions};
-use eraft_proto::kv::Put;
-use eraft_proto::kv::mutation::Operation;
 use eraft_sim_plan::scenario::ActionKind;
-use eraft_sim_pure::diagnosis::{Key, Statement, Value};
+use eraft_sim_pure::diagnosis::{Key, Statement};
 use eraft_sim_pure::oracles::ADMIN_COPIES;
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
 
-use super::journal::Pairs;
-use super::{Admin, ensure, while_operator};
+use super::partial_restore::{Backup, Destination};
+use super::{Admin, while_operator};
 
 const PREFIX: &str = "b/";
 const KEYS: u64 = 4;
@@ -88,17 +83,23 @@ impl Admin {
                 checked.map_err(|(_, why)| why)?;
             }
         }
-        // A restore repeats the puts of API clients, so api.write must expect one more execution of each.
-        if self.world.plans(ActionKind::ClientApi) {
-            for (key, item) in &saved {
-                let put = Operation::Put(Put { key: key.clone(), value: item.value.clone() });
-                self.world.watcher.calls(|calls| calls.begin_write(&put));
-            }
-        }
+        let destination = Destination {
+            connection: self.connect_to_cluster(),
+            keys: (0..=KEYS).map(|number| format!("{PREFIX}{number}").into()).collect(),
+            shard_of: &|key| self.world.watcher.latest_config().map(|config| config.shard_of(key)),
+            // api.write would take a restored key for a second execution of its put.
+            spares_others: self.world.plans(ActionKind::ClientApi),
+            writes: &|| self.journal.write_count(),
+        };
         // The cluster may refuse it for the same reasons as a write.
-        if let Ok(violation) = self.restore_into_existing(&store, &path, &saved, draw).await {
+        if let Ok(violation) =
+            self.restore_partly(&Backup { path: &path, pairs: &saved, saved: read }, &destination, draw).await
+        {
             let activity = "restores a backup into the running cluster";
-            self.world.verify(ADMIN_COPIES, violation.map(|what| while_operator(activity, what)));
+            self.world.verify(
+                ADMIN_COPIES,
+                violation.map(|what| while_operator(activity, self.backups.anonymized(what))),
+            );
         }
         Ok(())
     }
@@ -137,56 +138,6 @@ impl Admin {
             exported.extend(items.into_iter().map(|(key, item)| (key, (item.value, item.ttl_ms))));
         }
         Ok(exported)
-    }
-
-    /// Overwrites the drill's keys and adds one, and restores all shards or one from `path`. Returns the violation, if any.
-    async fn restore_into_existing(
-        &self,
-        store: &Store,
-        path: &Path,
-        saved: &Pairs,
-        draw: &mut Draw,
-    ) -> Result<Option<Statement>, Statement> {
-        let keys: Vec<Bytes> = (0..=KEYS).map(|number| format!("{PREFIX}{number}").into()).collect();
-        let puts =
-            keys.iter().map(|key| Op::put(key.clone(), "later")).fold(Transaction::new(), Transaction::then);
-        store.transact(puts).await.map_err(|error| error.to_string())?;
-        let shard_of = |key: &Bytes| self.world.watcher.latest_config().map(|config| config.shard_of(key));
-        let mut options = RestoreOptions::default();
-        options.into_existing = true;
-        options.shards.extend(shard_of(&keys[0]).filter(|_| draw.chance(0.6)));
-        let restore =
-            Restore::prepare(&self.connect_to_cluster(), path, &options, &Reporter::default()).await;
-        restore.map_err(|error| error.message)?.run().await.map_err(|error| error.to_string())?;
-        let exported = self.export().await?;
-        let check = |key: &Bytes| {
-            let is_wanted = options.shards.iter().all(|shard| shard_of(key) == Some(*shard));
-            let expected = saved.get(key).filter(|_| is_wanted);
-            let expected =
-                expected.map_or(("later".into(), false), |it| (it.value.clone(), it.ttl_ms() != 0));
-            let found = exported.get(key).map(|(value, ttl_ms)| (value.clone(), *ttl_ms != 0));
-            ensure(found.as_ref() == Some(&expected), || {
-                let shown = |(value, expires): &(Bytes, bool)| {
-                    let ttl = if *expires { "with" } else { "without" };
-                    statement!("{value} {ttl} a time to live", value = Value(Some(value)))
-                };
-                let shards = options.shards.to_vec();
-                let scope = if shards.is_empty() {
-                    "all shards".into()
-                } else {
-                    let noun = if shards.len() == 1 { "shard" } else { "shards" };
-                    statement!("{noun} {shards}", shards)
-                };
-                statement!(
-                    "{key} has {actual} instead of {expected} after the restore of {scope}",
-                    key = Key(key),
-                    actual = found.as_ref().map(shown),
-                    expected = shown(&expected),
-                    scope
-                )
-            })
-        };
-        Ok(keys.iter().try_for_each(check).err())
     }
 }
 

@@ -149,6 +149,8 @@ struct State {
     writes: Vec<Write>,
     /// The user keys of a standalone group.
     keys: BTreeSet<Bytes>,
+    /// The highest log version that each group has written into the state of a shard.
+    log_versions: BTreeMap<Place, u32>,
 }
 
 /// An observer of all nodes.
@@ -186,6 +188,11 @@ impl Journal {
         self.state.lock().applied.get(&(place, index)).copied()
     }
 
+    /// The highest log version of the steps whose effects the group at `place` has stored.
+    pub(super) fn log_version(&self, place: Place) -> u32 {
+        self.state.lock().log_versions.get(&place).copied().unwrap_or_default()
+    }
+
     pub(super) fn write_count(&self) -> usize {
         self.state.lock().writes.len()
     }
@@ -197,6 +204,7 @@ impl Journal {
     /// Forgets the lost entries. The restored values count as new writes.
     pub(super) fn rewind(&self, loss: &Loss) {
         let state = &mut *self.state.lock();
+        state.log_versions.remove(&loss.place);
         state.applied.retain(|(place, index), _| *place != loss.place || *index <= loss.kept.0);
         for (shard, key, value) in loss.under(USER_PREFIX) {
             let value = value.map(|value| Stored { value, record: loss.record_of(shard, &key), clock_ms: 0 });
@@ -293,6 +301,14 @@ impl State {
             let Some(key) = key.strip_prefix(USER_PREFIX).map(Bytes::copy_from_slice) else { continue };
             let value = value.as_deref().map(|value| Stored::in_batch(batch, &key, value));
             self.write(place, Write { shard, key, value });
+        }
+        for (_, state) in
+            batch.writes.iter().filter(|(key, _)| DataKey::of(key).map_or(&key[..], |data| data.key) == STATE)
+        {
+            let written =
+                txn::State::decode(state.as_deref().unwrap_or_default()).unwrap_or_default().log_version;
+            let highest = self.log_versions.entry(place).or_default();
+            *highest = written.max(*highest);
         }
         let applied = Applied { replica_hash, user_keys: self.keys.len() as u64, writes: self.writes.len() };
         self.applied.insert((place, entry.index.0), applied);

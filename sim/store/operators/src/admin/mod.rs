@@ -4,7 +4,7 @@
 //! its result must never be wrong. After the faults have ended, `drill.rs` repeats each kind of operation that the plan
 //! contains, and then it must succeed.
 //!
-//! The operator's admin and backup calls bypass the simulated network. They are affected by crashes, pauses and disk
+//! The operator's admin and backup calls bypass the simulated links. They are affected by `net.calls`, crashes, pauses and disk
 //! faults, and by the network faults between the nodes.
 
 mod autoscale;
@@ -19,13 +19,17 @@ mod drain;
 mod drill;
 mod isolated;
 mod journal;
+mod leaders;
 mod load;
+mod member_command;
+mod partial_restore;
 mod process;
 mod restore;
 mod settings;
 mod shutdown;
 mod stall;
 mod status;
+mod upgrade;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -83,6 +87,9 @@ pub struct Admin {
     tasks: Mutex<Vec<JoinHandle<()>>>,
     serial: AtomicU64,
     stalls: stall::Stalls,
+    upgrade: upgrade::State,
+    /// Locked while `eraft member remove` runs.
+    removal: tokio::sync::Mutex<()>,
 }
 
 impl Admin {
@@ -100,6 +107,8 @@ impl Admin {
             tasks: Mutex::default(),
             serial: AtomicU64::default(),
             stalls: stall::Stalls::default(),
+            upgrade: upgrade::State::default(),
+            removal: tokio::sync::Mutex::default(),
         });
         if admin.is_used {
             world.set_supervisor(Arc::<Self>::downgrade(&admin));
@@ -141,6 +150,8 @@ impl Admin {
                 ActionKind::OpsSettings => Box::pin(self.clone().change_settings(order)),
                 ActionKind::OpsShutdown => Box::pin(self.clone().shut_down_for_a_while(order)),
                 ActionKind::OpsStall => Box::pin(self.clone().stall_for_a_while(order)),
+                ActionKind::OpsUpgrade => Box::pin(self.clone().take_upgrade_step(order)),
+                ActionKind::OpsLeaders => Box::pin(self.clone().rebalance_leaders(order)),
                 other => unreachable!("{other} is not run by the operator"),
             };
             let task = self.as_operator(Box::pin(async move {
@@ -195,6 +206,7 @@ impl Admin {
         let mut connection =
             new(nodes, self.world.client_surroundings(&format!("admin {}", self.serial()), OPERATOR));
         (connection.cluster_id, connection.timeout) = (Some(CLUSTER_NAME.to_owned()), REQUEST_TIMEOUT);
+        connection.set_mutants(self.world.mutants);
         let (stalls, world) = (self.stalls.clone(), self.world.clone());
         connection.before_action(move || stalls.pass(&world))
     }

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -31,21 +32,27 @@ use parking_lot::Mutex;
 
 use super::Admin;
 use super::journal::{Pairs, Stored};
+use super::partial_restore::{self, Backup, Destination, Writes};
 use super::{OPERATOR, ensure, while_operator};
 
 /// The name of the new cluster.
 const CLUSTER: &str = "restored";
 
-/// The fraction of restores that are interrupted and resumed, and the latest time of the interruption.
-const INTERRUPTED_FRACTION: f64 = 0.3;
-const INTERRUPTED_WITHIN_US: u64 = 20_000;
+/// The number of keys that a second restore into it is checked on.
+const CHECKED_KEYS: usize = 4;
 
 impl Admin {
-    /// Returns the keys of a cluster into which the backup at `path` has been restored.
-    pub(super) async fn restored(&self, path: &Path, draw: &mut Draw) -> Result<Pairs, Statement> {
+    /// Returns the keys of a cluster into which the backup at `path` has been restored. Then restores a part of its `known` latest file
+    /// into the same cluster.
+    pub(super) async fn restored(
+        &self,
+        path: &Path,
+        known: &Backup<'_>,
+        draw: &mut Draw,
+    ) -> Result<Pairs, Statement> {
         let has_versions = self.world.plans(ActionKind::ClientTransactions);
         let highest = has_versions.then(|| self.world.watcher.applied(Applied::highest_version));
-        self.restored_above(highest, path, draw).await
+        self.restored_above(highest, path, Some(known), draw).await
     }
 
     /// Restores the run's first backup, after the cluster has been through all faults and has issued one more version.
@@ -57,7 +64,7 @@ impl Admin {
         let store = Store::from(self.connect_to_cluster().client(None));
         // A full group or one of an earlier release refuses this write.
         let Ok(version) = next_version(&store).await else { return Ok(()) };
-        self.restored_above(Some(version), &path, draw).await.map(drop)
+        self.restored_above(Some(version), &path, None, draw).await.map(drop)
     }
 
     /// Like [`Self::restored`], and checks that the new cluster's versions are above `highest`.
@@ -65,6 +72,7 @@ impl Admin {
         &self,
         highest: Option<u64>,
         path: &Path,
+        known: Option<&Backup<'_>>,
         draw: &mut Draw,
     ) -> Result<Pairs, Statement> {
         let identity = Identity {
@@ -81,12 +89,26 @@ impl Admin {
         let buggify = Buggify::new(Arc::new(ParkingOnly(self.world.points.clone())), Party::Client(OPERATOR));
         let mut connection = Connection::group(nodes, Env { buggify, ..self.isolated_surroundings() });
         connection.set_mutants(self.world.mutants);
-        let result = restore(path, &connection, draw).await;
-        let result = result.map(|()| contents.0.lock().clone());
+        let writes = &|| contents.writes.load(Ordering::Relaxed);
+        let result = restore(path, &connection, writes, draw).await;
+        let mut result = result.map(|()| contents.pairs.lock().clone());
         if result.is_ok()
             && let Some(highest) = highest
         {
             self.check_restored_versions(node.address, highest).await;
+        }
+        if let (Ok(_), Some(backup)) = (&result, known.filter(|_| draw.chance(0.6))) {
+            let mut keys = Vec::from_iter(backup.pairs.keys().cloned());
+            draw.shuffle(&mut keys);
+            keys.sort_by_key(|key| backup.pairs[key].ttl_ms() == 0);
+            keys.truncate(CHECKED_KEYS);
+            keys.push("new".into());
+            let destination =
+                Destination { connection, keys, shard_of: &|_| None, spares_others: false, writes };
+            let violation = self.restore_partly(backup, &destination, draw).await;
+            result = violation
+                .unwrap_or_else(|error| Some(format!("a second restore fails: {error}").into()))
+                .map_or(result, Err);
         }
         self.world.handle.kill(node.machine);
         result
@@ -122,28 +144,19 @@ async fn next_version(store: &Store) -> Result<u64, eraft_client::Error> {
     Ok(written.results.pop().flatten().map_or(0, |item| item.version))
 }
 
-async fn restore(path: &Path, connection: &Connection, draw: &mut Draw) -> Result<(), Statement> {
+async fn restore(
+    path: &Path,
+    connection: &Connection,
+    writes: Writes<'_>,
+    draw: &mut Draw,
+) -> Result<(), Statement> {
     let (reporter, mut fresh) = (Reporter::default(), RestoreOptions::default());
     // The new cluster then shows the exact time that each key has in the backup, even if that time has run out since.
     fresh.deadlines = eraft_ops::loader::Deadlines::Restart;
-    let failed = |error: &dyn std::fmt::Display| format!("the backup cannot be restored: {error}");
-    let first =
-        Restore::prepare(connection, path, &fresh, &reporter).await.map_err(|error| failed(&error))?;
-    let restored = match draw.chance(INTERRUPTED_FRACTION) {
-        false => first.run().await,
-        true => {
-            match first.run_until(sleep(Duration::from_micros(draw.below(INTERRUPTED_WITHIN_US)))).await {
-                Ok(restored) => Ok(restored),
-                Err(stopped) => {
-                    let second =
-                        Restore::prepare(connection, &stopped.path, &stopped.resume, &reporter).await;
-                    second.map_err(|error| failed(&error))?.run().await
-                }
-            }
-        }
-    };
-    let is_empty = restored.map_err(|error| failed(&error))?.total_keys == 0;
+    let restored = partial_restore::run(connection, path, &fresh, writes, draw).await?;
+    restored.map_err(|error| format!("the backup cannot be restored: {error}"))?;
     let again = Restore::prepare(connection, path, &fresh, &reporter).await.err().map(|error| error.kind);
+    let is_empty = connection.client(None).scan("".into(), None, 1).await.into_result()?.pairs.is_empty();
     ensure(is_empty || again == Some(ErrorKind::Refused), || {
         "a restore accepted a cluster that has keys".to_owned()
     })
@@ -151,15 +164,19 @@ async fn restore(path: &Path, connection: &Connection, draw: &mut Draw) -> Resul
 
 /// Tracks the user keys of the new cluster.
 #[derive(Default)]
-struct Contents(Mutex<Pairs>);
+struct Contents {
+    pairs: Mutex<Pairs>,
+    writes: AtomicUsize,
+}
 
 impl Observer for Contents {
     fn observe(&self, _: NodeId, event: &Event<'_>) {
         let Event::Applied { batch, .. } = event else { return };
-        let mut pairs = self.0.lock();
+        let mut pairs = self.pairs.lock();
         for (key, value) in &batch.writes {
             // A restore deletes nothing, but its keys may expire before it ends.
             if let (Some(key), Some(value)) = (key.strip_prefix(USER_PREFIX), value) {
+                self.writes.fetch_add(1, Ordering::Relaxed);
                 pairs.insert(Bytes::copy_from_slice(key), Stored::in_batch(batch, key, value));
             }
         }

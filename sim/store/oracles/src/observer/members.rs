@@ -15,7 +15,8 @@ use super::monitor::{Monitor, Notice, Run};
 pub(super) struct Members {
     /// In a run that changes members: those of each group, according to the leader of its latest term.
     latest: Option<BTreeMap<Place, (Term, Membership)>>,
-    committed_voters: BTreeMap<Place, BTreeSet<NodeId>>,
+    /// The voters after each completed change, oldest first.
+    committed_voters: BTreeMap<Place, Vec<BTreeSet<NodeId>>>,
     /// The members for which a leader has proposed a new data directory.
     replaced: BTreeSet<NodeId>,
 }
@@ -38,8 +39,9 @@ impl Monitor for Members {
             }
             let committed = raft.log().membership_at(raft.commit());
             let voters = self.committed_voters.entry(Place::of(node)).or_default();
-            if own_term == *term && committed.outgoing.is_empty() && *voters != committed.voters {
-                voters.clone_from(&committed.voters);
+            if own_term == *term && committed.outgoing.is_empty() && voters.last() != Some(&committed.voters)
+            {
+                voters.push(committed.voters.clone());
             }
         }
         if let Some(Input::Identify { replaced, .. }) = input.filter(|_| !effects.is_empty()) {
@@ -67,6 +69,11 @@ impl Watcher {
 
     /// The voters of `place` after the last completed change, if its members can change.
     pub fn committed_voters(&self, place: Place) -> BTreeSet<NodeId> {
+        self.voters_so_far(place).pop().unwrap_or_default()
+    }
+
+    /// The voters of `place` after each completed change.
+    pub fn voters_so_far(&self, place: Place) -> Vec<BTreeSet<NodeId>> {
         self.lock().monitor::<Members>().committed_voters.get(&place).cloned().unwrap_or_default()
     }
 

@@ -154,6 +154,11 @@ mod tests {
             "check_ttl_rejects_a_time_that_is_lost_restarted_or_cut_short",
         ),
         (
+            ADMIN_LEADERS,
+            include_str!("../../../operators/src/admin/leaders.rs"),
+            "is_improvement_rejects_a_lost_leader_and_a_less_even_spread",
+        ),
+        (
             ADMIN_SHUTDOWN,
             include_str!("../../../operators/src/admin/shutdown.rs"),
             "check_flushed_finds_applied_entries_that_are_not_on_disk",

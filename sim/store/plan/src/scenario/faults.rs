@@ -28,6 +28,8 @@ pub struct TimedFault {
 pub struct RandomFault {
     /// The mean time between two faults, which is sampled once per run.
     pub mean_interval_ms: Setting<u64>,
+    /// The fraction of the faults that fire twice.
+    pub twice: Setting<f64>,
     /// The possible forms of the fault, which are sampled for each occurrence.
     pub profile: Profile,
 }
@@ -241,7 +243,8 @@ fn read_one_random(
     }
     check_after(&section, &profile, known.cluster)?;
     let interval = MEAN_INTERVAL_MS.or_default(table.mean_interval_ms.or_else(|| Some(interval.clone())));
-    Ok(RandomFault { mean_interval_ms: interval.map_err(|invalid| section.place(invalid))?, profile })
+    let twice = super::parameters::TWICE.or_default(table.twice).map_err(|invalid| section.place(invalid))?;
+    Ok(RandomFault { mean_interval_ms: interval.map_err(|invalid| section.place(invalid))?, twice, profile })
 }
 
 /// Returns the kinds that match `patterns`, such as `net.*`, and are possible in the cluster.

@@ -275,6 +275,7 @@ table! {
         target: OneOrMany [with = "schema::Targets"],
         after: Option<OneOrMany> [with = "schema::AfterOrTime"],
         within_ms: Option<Setting<u64>> [with = "schema::WithinMs"],
+        twice: Option<Setting<f64>> [transform = of(super::parameters::TWICE)],
     }
 
     pub(super) struct BuggifyTable {

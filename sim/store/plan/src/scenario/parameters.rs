@@ -193,6 +193,12 @@ pub(super) const MEAN_INTERVAL_MS: Parameter<u64> = Parameter {
     bounds: 1..=TIME_MS_MAX,
     default: Setting::Range(1_000, 6_000),
 };
+pub(super) const TWICE: Parameter<f64> = Parameter {
+    key: "twice",
+    about: "The fraction of these faults that fire again within 20 ms, with the same target, so that both compete.",
+    bounds: 0.0..=1.0,
+    default: Setting::Fixed(0.0),
+};
 pub(super) const DURATION_MS: Parameter<u64> = Parameter {
     key: "duration_ms",
     about: "How long the fault lasts. For some faults, omitting this makes them last until the fault phase ends.",

@@ -7,7 +7,7 @@ use super::faults::SCRIPTED;
 use super::{FaultEvent, Plan};
 use crate::scenario::ActionKind::{
     self, ClientApi, ClientApplication, ClientGateway, ClientTransactions, DiskSmall, OpsAutoscale,
-    OpsDataLost, OpsRecover, OpsSettings,
+    OpsDataLost, OpsDirectories, OpsRecover, OpsRestoreGroup, OpsSettings, OpsUpgrade,
 };
 use crate::scenario::fault::Requirement::{FixedMembership, ShardGroups, SpareNodes, StandaloneGroup};
 use crate::scenario::{Action, Catalogue, Heal, Impact, RotStore, Target};
@@ -20,6 +20,8 @@ fn excludes(kind: ActionKind, other: ActionKind) -> bool {
     match kind {
         // The operator's tools and the other clients need the key-value machine.
         ClientApplication => other != kind && other.catalogue() != Catalogue::Fault,
+        // These use a separate cluster, which nothing else affects. The run's own cluster would only idle beside it.
+        OpsDirectories | OpsRestoreGroup => other != kind,
         // API clients call the gateways themselves, and their oracles allow no loss of keys.
         ClientApi => matches!(other, ClientGateway | OpsDataLost),
         // availability.progress expects every node to return with its data, and every write to be accepted.
@@ -76,8 +78,16 @@ impl Plan {
                 .retain(|id| has_history || !matches!(&id[..], "kv.linearizable" | "kv.durability"));
         }
         self.make_room_for_transactions();
+        // A group that is older than the previous release cannot be upgraded node by node. All steps belong to one upgrade.
+        if self.has(OpsUpgrade) {
+            self.configuration.buggify.remove(Point::BootstrapWithoutId.id());
+            let mut steps = self.faults.iter_mut().filter(|fault| fault.kind() == OpsUpgrade);
+            if let Some(first) = steps.next() {
+                steps.for_each(|step| step.action = first.action.clone());
+            }
+        }
         // A damaged log retires its node, and a group of an earlier release needs every member to finish its upgrade.
-        if self.configuration.buggify.contains_key(Point::BootstrapWithoutId.id())
+        if (self.has(OpsUpgrade) || self.configuration.buggify.contains_key(Point::BootstrapWithoutId.id()))
             && self.has(ClientTransactions)
         {
             self.faults.retain(|fault| {
@@ -87,8 +97,10 @@ impl Plan {
         let cluster = self.configuration.cluster.clone();
         self.remove_random(|kind| kind.check_cluster(&cluster).is_err());
         // Administrative operations are repeated after the faults, but only on groups whose members are all healthy.
-        // A standby group's start command starts all of its nodes.
-        let needs_all = |kind: ActionKind| (heals_all && kind.is_administrative()) || kind == OpsAutoscale;
+        // A standby group's start command starts all of its nodes, and so does an upgrade.
+        let needs_all = |kind: ActionKind| {
+            (heals_all && kind.is_administrative()) || matches!(kind, OpsAutoscale | OpsUpgrade)
+        };
         if self.faults.iter().any(|fault| fault.is_random() && needs_all(fault.kind())) {
             self.configuration.heal = Heal::All;
         }

@@ -20,6 +20,10 @@ const AFTER: u64 = 8;
 const WITHIN: u64 = 9;
 const DIRECTION: u64 = 14;
 const THERE: u64 = 16;
+const TWICE: u64 = 17;
+
+/// A fault that fires twice does so within this time.
+const TWICE_WITHIN_MS: u64 = 20;
 
 /// The kinds of faults that this run has: those at named moments, and a `share` of the random ones in a swarm.
 pub(super) fn kinds(scenario: &Scenario, swarm: &Draws, share: f64) -> Vec<ActionKind> {
@@ -68,6 +72,7 @@ pub(super) fn generate(
 fn arrivals(fault: &RandomFault, safety_ms: u64, swarm: &Draws, schedule: &Draws, out: &mut Vec<FaultEvent>) {
     let id = fault.profile.kind.id();
     let mean_ms = fault.mean_interval_ms.draw(swarm, "mean_interval_ms", fault.profile.kind as u64, 0) as f64;
+    let twice = fault.twice.draw(swarm, "twice", fault.profile.kind as u64, 0);
     let mut at_ms = 0.0;
     for number in 1..=FAULTS_PER_KIND_MAX {
         let uniform = (schedule.draw(id, number, ARRIVAL).bits() >> 11) as f64 / (1u64 << 53) as f64;
@@ -81,6 +86,13 @@ fn arrivals(fault: &RandomFault, safety_ms: u64, swarm: &Draws, schedule: &Draws
         if fault.after.is_some() && hits_nodes && schedule.draw(id, number, THERE).chance(0.5) {
             fault.target = Target::There;
         }
+        let mut draw = schedule.draw(id, number, TWICE);
+        let later_ms = (fault.at_ms + draw.below(TWICE_WITHIN_MS)).min(safety_ms - 1);
+        out.extend(draw.chance(twice).then(|| FaultEvent {
+            id: format!("{}b", fault.id),
+            at_ms: later_ms,
+            ..fault.clone()
+        }));
         out.push(fault);
     }
 }

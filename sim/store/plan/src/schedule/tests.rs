@@ -148,3 +148,19 @@ fn a_direction_is_that_of_the_target() {
         assert_eq!(links.map(|(sender, receiver)| direction.bends(sender, receiver)), expected);
     }
 }
+
+#[test]
+fn twice_repeats_faults_with_their_targets_and_moves_no_other_draw() {
+    let faults = |twice| {
+        plan(&format!("[random_faults]\nkinds = ['ops.drain']\n'ops.drain'.twice = {twice}"), 3).faults
+    };
+    let (once, (twins, others)) =
+        (faults(0), faults(1).into_iter().partition::<Vec<_>, _>(|it| it.id.ends_with('b')));
+    assert!(!once.is_empty() && others == once && twins.len() == once.len());
+    assert!(
+        twins
+            .iter()
+            .zip(&once)
+            .all(|(twin, first)| twin.target == first.target && twin.at_ms - first.at_ms < 20)
+    );
+}

@@ -215,6 +215,19 @@ catalogue! {
         about: "increments and exports keep the remaining times to live, and a restore into a used cluster changes only its own keys",
         source: "this project's docs/operate/BACKUP.md",
     }
+    ADMIN_UPGRADE = "admin.upgrade", Safety, WithAction {
+        about: "a group uses a new log version only after all members run it and any hold has ended, and the upgrade then finishes",
+        source: "this project's docs/operate/UPGRADING.md",
+    }
+    ADMIN_LEADERS = "admin.leaders", Premise, WithAction {
+        about: "a plan for the leaders transfers at most one for each group, and makes their numbers no less even",
+        source: "this project's docs/operate/CAPACITY.md",
+    }
+    ADMIN_MEMBERS = "admin.members", Safety, WithSpares {
+        about: "`eraft member` reports success only once the group has committed the change",
+        source: "this project's docs/operate/OPERATIONS.md",
+        may_be_idle: true,
+    }
     ADMIN_SHUTDOWN = "admin.shutdown", Premise, WithAction {
         about: "a graceful shutdown transfers leadership, flushes the applied state and ends in time",
         source: "this project's docs/operate/OPERATIONS.md",
@@ -278,6 +291,10 @@ catalogue! {
     KV_MODEL = "kv.model", Safety, WithAction {
         about: "each command changes keys, sessions and idempotency records exactly as a reference model does",
         source: "this project's protocol, proto/kv.proto",
+    }
+    KV_PREFIX_DELETION = "kv.prefix_deletion", Safety, WithAction {
+        about: "a deletion by prefix removes all keys with the prefix and no others, and its counts are right even after an error",
+        source: "this project's docs/operate/OPERATIONS.md",
     }
     API_WRITE = "api.write", Safety, WithAction {
         about: "a write returns the result that it has in the log, is executed at most once, and has no effect if refused",

@@ -3,6 +3,7 @@
 //! lease.not_early counts true time from the sending of a call, and allows for the clock faults of the run. lease.expires counts
 //! the time that leaders have measured between their ticks, so an outage postpones its bound but does not restart it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use eraft_base::types::ShardId;
@@ -177,9 +178,21 @@ impl Caller {
         for (key, changes) in &applied.keys {
             // The time at which the key got its latest time to live, and the put that gave it.
             let mut put = (Duration::ZERO, None);
+            let operation_of = |(call, place): (usize, usize)| {
+                let call = record.calls.get(call)?;
+                Some((call.begun, call.branch(true).iter().chain(call.branch(false)).nth(place)?))
+            };
+            // The earlier put of each one that has kept a deadline.
+            let mut kept = BTreeMap::new();
             for (number, change) in changes.iter().enumerate() {
-                let writer =
+                let mut writer =
                     change.written.value.as_ref().and_then(|value| writer_of(elements(value).first()?));
+                if writer
+                    .and_then(operation_of)
+                    .is_some_and(|(_, it)| it.action() == eraft_proto::txn::Action::PutKeepTtl)
+                {
+                    writer = *kept.entry(writer).or_insert(put.1);
+                }
                 if writer != put.1 || applied.restored_by(key, number).is_some() {
                     put = (change.at, writer);
                 }
@@ -188,10 +201,7 @@ impl Caller {
                 if applied.was_lease_lost(change.written.lease, until) {
                     continue;
                 }
-                let request = writer.and_then(|(call, place)| {
-                    let call = record.calls.get(call)?;
-                    Some((call.begun, call.branch(true).iter().chain(call.branch(false)).nth(place)?.ttl_ms))
-                });
+                let request = writer.and_then(operation_of).map(|(begun, it)| (begun, it.ttl_ms));
                 let checked =
                     self.check_state(record, applied, (change, changes.get(number + 1)), put.0, request);
                 checked.map_err(|(oracle, what)| {

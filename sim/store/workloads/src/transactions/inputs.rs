@@ -70,6 +70,17 @@ impl Record {
         let branch = |draw: &mut Draw, least: u64| -> Vec<_> {
             let mut operations: Vec<_> =
                 (0..draw.between(least, 4)).map(|_| self.random_operation(draw, lists_share)).collect();
+            // `expiry.rs` can tell which deadline a put keeps only if no other operation of its branch has the key.
+            let keys = Vec::from_iter(operations.iter().map(|it| it.key.clone()));
+            let is_sole_put = |it: &&mut pb::Operation| {
+                **it == operation(Action::Put, it.key.clone())
+                    && keys.iter().filter(|key| **key == it.key).count() == 1
+            };
+            operations
+                .iter_mut()
+                .filter(is_sole_put)
+                .filter(|_| draw.chance(0.6))
+                .for_each(|it| it.set_action(Action::PutKeepTtl));
             // Applications often give related keys the same time to live, so they expire at the same instant.
             if draw.chance(0.25) {
                 let ttl_ms = ttl(draw).as_millis() as u64;
@@ -120,7 +131,7 @@ pub(super) fn fill_values(transaction: &mut pb::Transaction, call: usize) {
         let appends = branch.iter().filter(|it| it.action() == Action::Append && is_list(&it.key));
         let lists: String = appends.map(|it| char::from(it.key[LISTS.len()])).collect();
         for (operation, place) in branch.iter_mut().zip(&mut places) {
-            if matches!(operation.action(), Action::Put | Action::Append) {
+            if matches!(operation.action(), Action::Put | Action::PutKeepTtl | Action::Append) {
                 operation.value = element(call, place, &lists);
             }
         }

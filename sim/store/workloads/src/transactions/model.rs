@@ -143,6 +143,9 @@ impl Call {
     ) -> Option<bool> {
         let (stored, mut state) = (next.cloned().unwrap_or_default(), before.state());
         for (place, operation) in branch.iter().enumerate().filter(|(_, it)| it.key == key) {
+            if state.rejects(operation) {
+                return None;
+            }
             let reported = results.map(|results| &results[place]);
             // A value that the same transaction deletes again is never stored, so only its result has its version.
             let version =

@@ -32,7 +32,7 @@ impl Driver {
             user_bytes: state.user_bytes(),
             replica_hash: self.applier.replica_hash(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            log_version_max: LogVersion::CURRENT.0,
+            log_version_max: LogVersion::supported_by(&self.context.surroundings).0,
             holds_upgrade: self.members.state().holds_upgrade(),
             log_bytes: raft.log().bytes() as u64,
             log_bytes_max: self.context.options.log_bytes_max as u64,

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use eraft_base::limits::Limit;
 use eraft_env::timers::Moment;
 
 /// The maximum number of bytes in flight between the two replicas: in queues, HTTP/2 windows and the chunks at both
@@ -107,7 +108,8 @@ impl Throttle {
         self.sent_bytes += bytes;
         // The first stretch begins once the buffers are full. A small state is there before, and the clock is not even read
         // for it.
-        let stretch_bytes = if self.pause.is_some() { STRETCH_BYTES } else { UNDER_WAY_BYTES_MAX };
+        let stretch_bytes =
+            Limit::SnapshotStretch.of(if self.pause.is_some() { STRETCH_BYTES } else { UNDER_WAY_BYTES_MAX });
         if self.sent_bytes < stretch_bytes || pairs_left == 0 {
             return Duration::ZERO;
         }

@@ -56,7 +56,7 @@ const SCANS_MAX: usize = 16;
 
 /// The settings of a gateway.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
+#[cfg_attr(not(madsim), non_exhaustive)]
 pub struct GatewayOptions {
     /// The maximum size of a key. A node that stores keys uses its own limit instead.
     pub key_bytes_max: usize,

@@ -38,6 +38,8 @@ mod rewind;
 mod routes;
 #[cfg(not(madsim))]
 mod shutdown;
+#[cfg(madsim)]
+mod simulated;
 #[cfg(not(madsim))]
 mod tcp;
 #[cfg(not(madsim))]
@@ -47,6 +49,7 @@ pub(crate) mod traffic;
 #[cfg(not(madsim))]
 mod unary;
 
+#[cfg(not(madsim))]
 use std::time::Duration;
 
 #[cfg(not(madsim))]
@@ -60,7 +63,7 @@ pub use grpc::timeout_in as grpc_timeout;
 #[cfg(not(madsim))]
 pub(super) use routes::Routes;
 #[cfg(madsim)]
-pub(super) use simulated::{for_clients, for_operators, for_peers, listen, serve_router};
+pub(super) use simulated::{for_clients, for_operators, for_peers, listen, serve_router, server};
 #[cfg(not(madsim))]
 pub(super) use tcp::{Listener, for_clients, for_operators, for_peers, listen, serve_router};
 #[cfg(not(madsim))]
@@ -69,64 +72,14 @@ pub(super) use unary::TypedServer;
 pub use unary::{PREFIX_BYTES as GRPC_PREFIX_BYTES, frame as grpc_frame};
 
 /// An HTTP/2 ping is sent to a client that has been silent for this long.
+#[cfg(not(madsim))]
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 /// The connection is closed if the ping is not answered within this time, which frees the client's resources.
+#[cfg(not(madsim))]
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A server without services.
 #[cfg(not(madsim))]
 pub(super) fn server() -> Routes {
     Routes::new((KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT))
-}
-
-/// A gRPC server without services.
-#[cfg(madsim)]
-pub(super) fn server() -> tonic::transport::Server {
-    tonic::transport::Server::builder()
-        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
-}
-
-/// The simulator models neither file descriptor limits nor vanished hosts. Its server binds the address itself and
-/// accepts every connection.
-#[cfg(madsim)]
-mod simulated {
-    use std::future::Future;
-    use std::net::SocketAddr;
-
-    use tonic::transport::server::Router;
-
-    use crate::service::error::NodeError;
-    use eraft_base::types::NodeId;
-    use eraft_env::timers::Clock;
-
-    pub struct Listener(SocketAddr);
-
-    pub async fn listen(address: SocketAddr) -> Result<Listener, NodeError> {
-        Ok(Listener(address))
-    }
-
-    pub fn for_peers<S>(service: S) -> S {
-        service
-    }
-
-    pub fn for_clients<S>(service: S) -> S {
-        service
-    }
-
-    pub fn for_operators<S>(service: S) -> S {
-        service
-    }
-
-    pub async fn serve_router(
-        router: Router,
-        Listener(address): Listener,
-        _: NodeId,
-        _: Clock,
-        stopped: impl Future<Output = ()> + Send,
-    ) {
-        if let Err(error) = router.serve_with_shutdown(address, stopped).await {
-            tracing::error!(target: "eraft::service::listen", %error, "the server stopped");
-        }
-    }
 }

@@ -35,6 +35,7 @@ const HARMLESS_POINTS: &[Point] = &[
     Point::OldProtocol,
     Point::RepeatedChunk,
     Point::BootstrapWithoutId,
+    Point::Metrics,
 ];
 
 /// Buggify points that delay operations, but not heartbeats.

@@ -28,6 +28,8 @@ const COUNTS: [(Catalogue, &[u64]); 3] = [
 ];
 /// The share of the entries that may wait for an event, such as an election.
 const TRIGGERED_SHARE: f64 = 0.5;
+/// The share of the workloads and operators' actions that often run twice concurrently.
+const TWICE_SHARE: f64 = 0.3;
 /// The share of the runs after whose faults all nodes work again, and not only a majority.
 const HEALED_SHARE: f64 = 0.4;
 /// The oracles that every run checks besides the usual ones.
@@ -134,6 +136,9 @@ fn drawn(written: &Scenario, entries: &BTreeSet<ActionKind>, mut draw: Draw) -> 
             let after =
                 Vec::from_iter(["time"].into_iter().chain(triggers.iter().take(2).map(|it| it.word())));
             own = toml::toml! { after = after within_ms = [0, 20] };
+        }
+        if kind.catalogue() != Catalogue::Fault && draw.chance(TWICE_SHARE) {
+            own.insert("twice".to_owned(), 0.5.into());
         }
         merge(&mut own, &fragment(kind.drawn()));
         random.extend((!own.is_empty()).then(|| (kind.id().to_owned(), own.into())));

@@ -52,6 +52,7 @@ impl Need {
                  [buggify]
                  points = []"
             }
+            Self::SlowElections => "phases.leader_timeouts = 40",
             Self::Standby => {
                 "cluster = { joined = 1, shards = 4 }
                  workload = { keys = 8, think_ms = [200, 400], pipeline = 1 }

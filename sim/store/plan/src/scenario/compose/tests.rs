@@ -20,7 +20,7 @@ fn pairs(kinds: &BTreeSet<ActionKind>) -> impl Iterator<Item = [ActionKind; 2]> 
 #[test]
 fn entries_are_few_and_include_exactly_the_pairs_that_can_meet() {
     let runs = Vec::from_iter((0..20_000).map(entries_of));
-    assert!(runs.iter().all(|run| (2..=11).contains(&run.len())));
+    assert!(runs.iter().all(|run| (1..=11).contains(&run.len())));
     let all = ActionKind::ALL.into();
     let possible = BTreeSet::from_iter(pairs(&all).filter(|[one, other]| one.can_meet(*other)));
     let drawn = BTreeSet::from_iter(runs.iter().flat_map(pairs));
@@ -88,7 +88,7 @@ fn settings_that_fit_no_composed_run_are_refused() {
 }
 
 /// The settings that no composed run draws, each with the reason.
-const NOT_DRAWN: [(&str, &str); 16] = [
+const NOT_DRAWN: [(&str, &str); 15] = [
     ("cluster.sessions_max", "most workloads need a session, and `swarm/limits.toml` exhausts them"),
     ("cluster.quota_bytes", "only API clients expect the refusals, in `swarm/api.toml`"),
     ("cluster.election_timeout_max_ms", "the oracles of availability assume the default"),
@@ -101,7 +101,6 @@ const NOT_DRAWN: [(&str, &str); 16] = [
     ("network.links", "the faults on links have the same effect"),
     ("network.reset_ms", "the default is already random"),
     ("phases.liveness_ms", "it only extends the run"),
-    ("phases.leader_timeouts", "it is the bound of an oracle"),
     ("phases.settle_ms", "it is the bound of an oracle"),
     ("phases.acknowledge_ms", "it is the bound of an oracle"),
     ("phases.measure_from_ms", "only sweeps measure"),

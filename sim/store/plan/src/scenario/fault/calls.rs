@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A kind of request in `proto/kv.proto`.
+/// A kind of request in `proto/kv.proto`, or the other calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 #[serde(rename_all = "snake_case")]
@@ -41,11 +41,13 @@ pub enum CallKind {
     Pull,
     /// Confirms that a shard has arrived.
     Arrived,
+    /// A random half of the other gRPC methods, such as those of the operator's tools, of a bootstrap and of the typed API.
+    Methods,
 }
 
 impl CallKind {
     /// The names of the variants in a scenario file.
-    pub(super) const WORDS: [(&str, Self); 17] = [
+    pub(super) const WORDS: [(&str, Self); 18] = [
         ("seen", Self::Seen),
         ("open_session", Self::OpenSession),
         ("close_session", Self::CloseSession),
@@ -63,11 +65,13 @@ impl CallKind {
         ("advertise", Self::Advertise),
         ("pull", Self::Pull),
         ("arrived", Self::Arrived),
+        ("methods", Self::Methods),
     ];
 
     /// Names all calls of this kind.
     pub fn describe(self) -> String {
         match Self::WORDS.iter().find(|(_, kind)| *kind == self && self != Self::Seen) {
+            Some((_, Self::Methods)) => "calls of some gRPC methods".to_owned(),
             Some((word, _)) => format!("`{word}` calls"),
             None => "calls of one kind".to_owned(),
         }
@@ -93,7 +97,7 @@ impl CallFailure {
         [("lost_request", Self::LostRequest), ("lost_reply", Self::LostReply), ("reset", Self::Reset)];
 
     /// A predicate of several calls.
-    pub(super) fn describe(self) -> &'static str {
+    pub fn describe(self) -> &'static str {
         match self {
             Self::LostRequest => "are lost",
             Self::LostReply => "lose their replies",

@@ -119,6 +119,8 @@ pub(crate) enum Need {
     LargeState,
     /// The timeouts are long enough for lasting delays on both sides of them.
     LongTimeouts,
+    /// Elections may take longer after the faults, because nodes have lengthened their timeouts or try two addresses in turn.
+    SlowElections,
     /// Some groups have not joined, and the run is long enough to measure its load.
     Standby,
 }

@@ -56,6 +56,8 @@ pub(crate) struct MembershipCore {
     identities: pb::Identities,
     /// The encoded [`Fence`].
     fenced_by: Option<pb::GroupIdentity>,
+    /// The latest log version that this process can apply.
+    supported: LogVersion,
     /// The log version whose upgrade this node holds or has held, or 0.
     held_version: LogVersion,
     /// The held version that is on disk.
@@ -136,6 +138,7 @@ impl MembershipCore {
             run: 0,
             identities: pb::Identities::default(),
             fenced_by: None,
+            supported: LogVersion::CURRENT,
             held_version: LogVersion::default(),
             stored_hold: LogVersion::default(),
             phase,
@@ -158,6 +161,11 @@ impl MembershipCore {
     /// Sets the ID of this process to `run`.
     pub fn with_run_id(self, run: u64) -> Self {
         Self { run, ..self }
+    }
+
+    /// Sets the latest log version that this process can apply.
+    pub fn supporting(self, supported: LogVersion) -> Self {
+        Self { supported, ..self }
     }
 
     /// Restores the identities, the fence and the hold from the `record` in the data directory.
@@ -248,6 +256,7 @@ impl MembershipCore {
             run: self.run,
             identities: Some(self.identities),
             held_version: self.held_version.0,
+            log_version: self.supported.0,
             ..self.identity.hello(to)
         }
     }

@@ -21,7 +21,7 @@ impl MembershipCore {
         // Below the baseline, the previous release admits older members. As the leader, it would send them this node's entries.
         let recorded =
             self.recorded_version().max(LogVersion(hello.identities.unwrap_or_default().log_version));
-        if latest < LogVersion::CURRENT && self.is_initialized() && recorded < LogVersion::BASELINE {
+        if latest < self.supported && self.is_initialized() && recorded < LogVersion::BASELINE {
             return Err(Rejection::UnfinishedUpgrade(from));
         }
         if hello.log_version < self.identities.log_version {
@@ -53,7 +53,7 @@ impl MembershipCore {
     /// Whether this node holds the upgrade of its group. A hold ends when the group records the held version, which never decreases, so
     /// no restart can hold a finished upgrade again. A later release may have left a hold beyond this one's version.
     pub fn holds_upgrade(&self) -> bool {
-        mutate!(self.mutants, self.recorded_version() < self.held_version.min(LogVersion::CURRENT),
+        mutate!(self.mutants, self.recorded_version() < self.held_version.min(self.supported),
             UpgradeHeldAfterFinish => self.held_version != LogVersion::default())
     }
 
@@ -98,7 +98,7 @@ impl MembershipCore {
     /// The log version of a group of `members` that this node bootstraps. Returns `None` until each of
     /// them has contacted this process; their agreement alone may date from before its restart.
     pub(super) fn common_log_version(&self, members: &Membership) -> Option<LogVersion> {
-        let limit = if self.is_held() { LogVersion::PREVIOUS } else { LogVersion::CURRENT };
+        let limit = if self.is_held() { LogVersion::PREVIOUS } else { self.supported };
         let mut others = members.members().into_iter().filter(|node| *node != self.id());
         others.try_fold(limit, |common, node| Some(common.min(*self.log_versions.get(&node)?)))
     }

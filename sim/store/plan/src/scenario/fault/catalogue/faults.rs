@@ -14,7 +14,7 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
         about: "delay half of the messages on the target's links by a random time, which holds up those behind them",
         parameters: { delay_ms: u64 @ 4 = DELAY_MS; },
         ends: Ends::ByUndo(Required),
-        rules: MESSAGES,
+        rules: Rules { needs: &[Peers, SlowElections], ..MESSAGES },
         impact: Impact::Targets,
         delays_by: delay_ms,
         describe: |target, direction| format!("half of the messages {direction} {target} are delayed by about {delay_ms} ms"),
@@ -118,7 +118,7 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
             loss: f64 @ 3 = Parameter { key: "loss", about: "The fraction of messages that is lost.", default: Setting::Fixed(0.0), ..RATE };
         },
         ends: Ends::ByUndo(Required),
-        rules: Rules { drawn: "latency_ms = [0, 100]\nloss = [0.0, 0.3]", ..NAMED_LINKS },
+        rules: Rules { needs: &[Followers, SlowElections], drawn: "latency_ms = [0, 100]\nloss = [0.0, 0.3]", ..NAMED_LINKS },
         impact: Impact::Targets,
         describe: |target, direction| format!(
             "the links among {target} take {latency_ms} ms longer, and lose {} of their messages{}", percent(loss), one_way(direction)
@@ -146,7 +146,7 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
             };
         },
         ends: Ends::ByUndo(Required),
-        rules: Rules { has_direction: true, ..CONNECTIONS },
+        rules: Rules { has_direction: true, needs: &[Peers, SlowElections], ..CONNECTIONS },
         impact: Impact::Targets,
         describe: |target, direction| {
             format!("links {direction} {target} are throttled to {bytes_per_second} bytes per second")
@@ -199,7 +199,7 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
             };
         },
         ends: Ends::ByUndo(Required),
-        rules: Rules { needs: &[], drawn: "call = 'seen'\nduration_ms = [100, 1200]", random_targets: &[All, All, Leader], is_opt_in: true, ..NODES },
+        rules: Rules { needs: &[], drawn: "call = ['seen', 'seen', 'methods']\nduration_ms = [100, 1200]", random_targets: &[All, All, Leader], is_opt_in: true, ..NODES },
         impact: Impact::Targets,
         describe: |target| format!("{} to {target} {}", call.describe(), failure.describe()),
     }
@@ -327,10 +327,18 @@ macro_rules! faults { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $next!
     }
     14: "disk.stall" DiskStall {
         about: "stall the disk so that no write completes",
+        parameters: {
+            #[serde(default)]
+            reads: bool = Flag {
+                key: "reads",
+                about: "Reads miss the cache, so the first one blocks the node's event loop until the stall ends. Only in simulation.",
+            };
+        },
         ends: Ends::ByUndo(Required),
         rules: NODES,
         impact: Impact::Targets,
-        describe: |target| format!("the disk of {target} stalls"),
+        describe: |target| format!("the disk of {target} stalls{}", if reads { ", also for reads" } else { "" }),
+        simpler: [Action::DiskStall { reads: false }],
     }
     15: "disk.full" DiskFull {
         about: "fail writes because the disk is full",

@@ -28,7 +28,7 @@ use workloads::workloads;
 use super::calls::{CallFailure, CallKind};
 use super::decision::MessageKind;
 use super::entry::Duration::{Optional, Required};
-use super::entry::Need::{Followers, LargeState, LongTimeouts, Peers, Standby, With};
+use super::entry::Need::{Followers, LargeState, LongTimeouts, Peers, SlowElections, Standby, With};
 use super::entry::Requirement::{FixedMembership, ShardGroups, SpareNodes, StandaloneGroup};
 use super::entry::{Catalogue, Ends, Hits, Impact, Rules, catalogue, percent, seconds};
 use super::values::{Direction, RotStore, Shape, Stores};
@@ -71,7 +71,7 @@ const ONE_MESSAGE: Rules =
 const DEGRADATION: Rules = Rules {
     random_targets: &[Leader, Follower, Minority, Majority, All],
     requires: &[FixedMembership],
-    needs: &[Peers, LongTimeouts],
+    needs: &[Peers, LongTimeouts, SlowElections],
     drawn: "latency_ms = { choices = [30, 100, 400, 700, 1200] }\nmean_interval_ms = 1500",
     is_opt_in: true,
     oracles: |_| &[AVAILABILITY_PROGRESS],

@@ -11,11 +11,18 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
     }
     30: "ops.members" OpsMembers {
         about: "change membership: add a spare node, remove a member, or do both in one step",
+        parameters: {
+            #[serde(default)]
+            tool: bool = Flag {
+                key: "tool",
+                about: "Use the code of `eraft member`, with its retries and options, instead of asking the leader once for each step.",
+            };
+        },
         ends: Ends::Immediately,
         rules: Rules { needs: &[], drawn: "mean_interval_ms = [200, 600]", requires: &[SpareNodes], ..NODES },
         // The oracles recognize it by the leader's inputs.
         impact: Impact::Nobody,
-        describe: |_| "an operator starts a membership change".to_owned(),
+        describe: |_| format!("an operator starts a membership change{}", if tool { " with `eraft member`" } else { "" }),
     }
     24: "ops.join" OpsJoin {
         about: "add a group to the sharded store",
@@ -202,6 +209,28 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
         invalidates: [RESOURCE_IDLE],
         describe: |_| "an autoscaler or the rebalancer starts or restarts".to_owned(),
     }
+    191: "ops.upgrade" OpsUpgrade {
+        about: "take a step of an upgrade from the previous log version, at which all nodes then start: upgrade the target, roll it back, or finish",
+        parameters: {
+            hold: bool = Flag {
+                key: "hold",
+                about: "The upgrade is held, so nodes may roll back until it is finished. The first such fault decides for the whole run.",
+            };
+        },
+        ends: Ends::ByRestart(Required),
+        rules: Rules { drawn: "mean_interval_ms = [150, 500]\nduration_ms = [5, 100]", oracles: |_| &[ADMIN_UPGRADE], ..ADMIN },
+        impact: Impact::ClusterPermanently,
+        invalidates: [RESOURCE_IDLE],
+        describe: |target| format!("an operator takes a step of {} upgrade at {target}", if hold { "a held" } else { "an" }),
+    }
+    192: "ops.leaders" OpsLeaders {
+        about: "spread the leaders over the machines, as if the nth members of all groups shared one",
+        ends: Ends::Immediately,
+        rules: Rules { needs: &[Peers], requires: &[ShardGroups], oracles: |_| &[ADMIN_LEADERS], ..CLUSTER_WIDE },
+        impact: Impact::ClusterPermanently,
+        invalidates: [RESOURCE_IDLE],
+        describe: |_| "an operator rebalances the leaders".to_owned(),
+    }
     140: "ops.stall" OpsStall {
         about: "pause the autoscalers, the rebalancer, backups, drains and member replacements between their checks and their actions",
         ends: Ends::ByUndo(Required),
@@ -212,7 +241,7 @@ macro_rules! operations { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $n
     32: "ops.other_list" OpsOtherList {
         about: "restart the node with a wrong node list: an extra node, a wrong address or a different order",
         ends: Ends::Immediately,
-        rules: NODES,
+        rules: Rules { needs: &[Peers, SlowElections], ..NODES },
         impact: Impact::ClusterPermanently,
         describe: |target| format!("{target} is restarted with a wrong node list"),
     }

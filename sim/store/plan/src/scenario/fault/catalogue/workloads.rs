@@ -10,6 +10,15 @@ macro_rules! workloads { ($next:ident $($rest:ident)*; $($earlier:tt)*) => { $ne
         invalidates: [RESOURCE_IDLE],
         describe: |_| "a further client connects, and reads later".to_owned(),
     }
+    193: "client.bulk" ClientBulk {
+        about: "start a further client that loads some keys, and then counts and deletes them by their prefix",
+        ends: Ends::Immediately,
+        rules: Rules { drawn: "mean_interval_ms = [300, 800]", oracles: |_| &[KV_PREFIX_DELETION], ..CLUSTER_WIDE },
+        // Its writes come in bursts, and gateways keep their sessions.
+        impact: Impact::ClientsPermanently,
+        invalidates: [RESOURCE_IDLE],
+        describe: |_| "a further client loads keys, and deletes them by their prefix".to_owned(),
+    }
     37: "client.gateway" ClientGateway {
         about: "switch the client to the typed gRPC API, behind a round-robin load balancer over all nodes",
         parameters: {
