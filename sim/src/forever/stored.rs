@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use eraft_sim_pure::oracles::{ADMIN_LEADERS, ADMIN_MEMBERS, ADMIN_UPGRADE, KV_PREFIX_DELETION};
 use eraft_sim_pure::scope::Scope;
 use eraft_testbed_core::results::Reader;
 use serde::de::DeserializeOwned;
@@ -16,6 +17,13 @@ use crate::stored::SKIP_COMMENT;
 const FOREVER_FILES: [&str; 2] = ["forever.jsonl", "forever.json"];
 /// Until 0.1.8, `--no-premises` flipped these bits of a scenario's hash in the header of a campaign.
 const NO_PREMISES_BITS: u64 = 0x5AFE;
+/// The oracles that their families have gained since 0.1.8.
+const GAINED: [(&str, &str); 4] = [
+    ("admin.*", ADMIN_UPGRADE),
+    ("admin.*", ADMIN_LEADERS),
+    ("admin.*", ADMIN_MEMBERS),
+    ("kv.*", KV_PREFIX_DELETION),
+];
 
 /// The latest of [`FOREVER_FILES`] in `out`.
 pub(super) fn path_in(out: &Path) -> Option<PathBuf> {
@@ -60,7 +68,9 @@ pub(super) fn continuous_campaign<State: DeserializeOwned>(
 
 /// The hash of a scenario's `text` in the header of a campaign that has no key for its `scope`.
 fn scenario_hash(text: &str, scope: Scope) -> u64 {
-    let mut skipped = scope.skipped().join(",");
+    let is_gained =
+        |id: &str| GAINED.iter().any(|(family, it)| *it == id && scope.skipping(family) == Ok(scope));
+    let mut skipped = Vec::from_iter(scope.skipped().into_iter().filter(|id| !is_gained(id))).join(",");
     // These families have lost oracles, which followed the first one that is named here.
     for (family, kept, lost) in [
         ("admin.*", "admin.directories", "admin.runbook"),
