@@ -40,8 +40,7 @@ pub(super) async fn run(sandbox: &Sandbox) -> Checked {
         let puts = sandbox.between(1, 5);
         pairs.extend(sandbox.write(&connection, 0..puts, 50).await?);
         delete(&connection, &mut pairs, 10 + chain.len() as u64).await?;
-        let mut options = SaveOptions::default();
-        options.full = is_full;
+        let options = SaveOptions { full: is_full, ..Default::default() };
         let saved =
             backup::save(&connection, &directory, &options, &Reporter::default()).await.succeeds("a save")?;
         same("the changes", saved.manifest.changes(), if is_full { pairs.len() as u64 } else { puts + 1 })?;
@@ -66,8 +65,7 @@ pub(super) async fn wrong_clock(sandbox: &Sandbox) -> Checked {
     let mut files = vec![save(&ahead, &directory).await.succeeds("a save with a wrong clock")?.path];
 
     let messages = Messages::default();
-    let mut options = SaveOptions::default();
-    options.full_every = Duration::from_secs(10);
+    let options = SaveOptions { full_every: Duration::from_secs(10), ..Default::default() };
     for (pause_ms, kind) in [(0, "full"), (0, "increment"), (11_000, "full")] {
         sleep_ms(pause_ms).await;
         let pairs = sandbox.write(&connection, 0..3, 8).await?;
@@ -79,8 +77,7 @@ pub(super) async fn wrong_clock(sandbox: &Sandbox) -> Checked {
         files.push(saved.path);
     }
     for (keep, expired) in [(Duration::from_secs(3_600), 0), (Duration::from_secs(10), 3)] {
-        let mut options = PruneOptions::default();
-        options.keep = keep;
+        let options = PruneOptions { keep, ..Default::default() };
         let pruned = backup::prune(&directory, &options, &Reporter::default()).succeeds("pruning")?;
         same("the pruned backups", &pruned.removed[..], &files[..expired])?;
     }
@@ -126,8 +123,7 @@ async fn bad_paths(sandbox: &Sandbox, connection: &Connection, existing: &Path) 
 async fn corruption(sandbox: &Sandbox, connection: &Connection, full: &Saved, last: &Saved) -> Checked {
     let reporter = Reporter::default();
     let verify = || Checked::Ok(kinds(&backup::verify(&last.path, &reporter).succeeds("verifying")?.errors));
-    let mut options = RestoreOptions::default();
-    options.into_existing = true;
+    let options = RestoreOptions { into_existing: true, ..Default::default() };
     for saved in [full, last] {
         let (intact, manifest) = (read(&saved.path)?, json!(saved.manifest));
         write(&saved.path, &with_manifest(&intact, MANIFEST, &manifest))?;

@@ -63,8 +63,7 @@ pub(super) async fn of_groups(sandbox: &Sandbox) -> Checked {
     restore.run().await.succeeds("a restore")?;
     expect_contents("the restored successor", &renamed, &later).await?;
 
-    let mut options = RestoreOptions::default();
-    options.into_existing = true;
+    let options = RestoreOptions { into_existing: true, ..Default::default() };
     let restore =
         Restore::prepare(&renamed, &first, &options, &reporter).await.succeeds("--into-existing")?;
     restore.run().await.succeeds("--into-existing")?;

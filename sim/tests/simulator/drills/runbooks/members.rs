@@ -176,8 +176,7 @@ pub(super) async fn repair(sandbox: &Sandbox) -> Checked {
     findings(&connection, "a stopped follower", &[("online", Warning)]).await?;
     sleep_ms(2_500).await;
     let remove = async |id: u64, force: bool| {
-        let mut options = ChangeOptions::default();
-        options.force = force;
+        let options = ChangeOptions { force, ..Default::default() };
         members::remove(&connection, &[NodeId(id)], &options, &reporter).await
     };
     remove(followers[1], false).await.fails("a removal that loses the quorum", Refused)?;

@@ -43,8 +43,7 @@ pub(super) async fn run(sandbox: &Sandbox) -> Checked {
     };
     let mut pairs = Pairs::new();
     load(&mut pairs).await?;
-    let mut options = RebalanceOptions::default();
-    options.metric = Metric::Bytes;
+    let options = RebalanceOptions { metric: Metric::Bytes, ..Default::default() };
     let plan = Plan::new(&measure(connection, WINDOW).await.succeeds("measuring")?, &options);
     ensure(
         plan.groups[0].now.bytes > 0.9 && plan.groups.iter().all(|group| group.after.bytes < 0.7),

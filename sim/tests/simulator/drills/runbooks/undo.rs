@@ -24,10 +24,7 @@ const PREFIX: Bytes = Bytes::from_static(b"key-1");
 const FAILURES_MAX: u32 = 20;
 
 fn missing_keys() -> RestoreOptions {
-    let mut options = RestoreOptions::default();
-    options.prefixes = vec![PREFIX];
-    options.missing_only = true;
-    options
+    RestoreOptions { prefixes: vec![PREFIX], missing_only: true, ..Default::default() }
 }
 
 /// Restores `path`, and resumes after each failure.
