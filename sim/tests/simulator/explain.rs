@@ -278,7 +278,7 @@ fn account_of_a_stall_starts_where_progress_stopped_and_names_the_new_members() 
 fn account_of_an_immediate_liveness_violation_has_no_stall() {
     let directory = tempfile::tempdir().unwrap();
     let (account, _) =
-        account_of(directory.path(), "scenarios/dense/membership.toml", "members.quorum_unchecked", "1");
+        account_of(directory.path(), "scenarios/dense/growth.toml", "members.quorum_unchecked", "1");
     assert!(account.contains("had already stopped") && !account.contains("progress stops"), "{account}");
 }
 
